@@ -37,6 +37,8 @@ pub use self::prefetch::Hint;
 use self::segment_usage::SegmentUsage;
 pub use self::segment_usage::{Allowance, Live, Stale};
 pub use self::set::StoreSet;
+#[doc(hidden)]
+pub use self::sharing::Usage;
 pub use self::spill::Spilled;
 use self::spill_table::SpillTable;
 pub use self::walk::{Rank, UnspilledKey};
@@ -62,6 +64,7 @@ pub(crate) mod policy;
 mod prefetch;
 mod segment_usage;
 mod set;
+mod sharing;
 mod spill;
 mod spill_table;
 mod timers;
@@ -212,6 +215,10 @@ pub struct Store {
     /// Holds a key while its item is moved.
     scratch: Vec<u8>,
     stats: Stats,
+    access_count: u64,
+    must_spill: bool,
+    /// Whether `evict_some` has been called.
+    has_evicted_early: bool,
     lag: Histogram,
     segment_usage: SegmentUsage,
     /// `None` unless range queries are enabled.
@@ -255,6 +262,9 @@ impl Store {
             flushed: Flushed::default(),
             scratch: Vec::new(),
             stats: Stats::default(),
+            access_count: 0,
+            must_spill: false,
+            has_evicted_early: false,
             lag: Histogram::default(),
             segment_usage: SegmentUsage::default(),
             ordered_index: None,
@@ -576,6 +586,7 @@ impl Store {
     #[inline]
     fn find_and_record(&mut self, slot: u16, key: &[u8]) -> Option<ItemAddress> {
         let hash = self.hash(key);
+        self.access_count += 1;
         self.policy.record_access(hash);
         let mut address = self.find_checked(slot, Tag::of(hash), key);
         if address.is_none() {

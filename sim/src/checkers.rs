@@ -23,6 +23,8 @@ pub(crate) mod last_writer;
 mod leader_views;
 pub mod linearizability;
 pub mod log_reader;
+#[cfg(madsim)]
+pub(crate) mod memory_pool;
 pub mod model;
 #[cfg(madsim)]
 pub(crate) mod monitor;

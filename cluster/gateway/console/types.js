@@ -110,6 +110,7 @@
  * @property {number} default_ttl_ms
  * @property {number} ttl_jitter_percent
  * @property {boolean} ordered
+ * @property {boolean} memory_auto
  * @property {"slots" | "ring" | "range" | null} [partitioner]
  * @property {number | null} [split_size_bytes]
  * @property {string | null} [acks]

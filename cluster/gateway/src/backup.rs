@@ -5,7 +5,7 @@
 #![expect(async_fn_in_trait, reason = "a backup runs on one thread")]
 
 use bytes::Bytes;
-use evenkeel_node::api::{Mode, SnapshotBegun, initial_shared};
+use evenkeel_node::api::{Mode, SnapshotBegun, is_initial_shared};
 use evenkeel_runtime::{clock, random_u64, yield_now};
 use evenkeel_wire::backup::{Header, Keyspace, Manifest, SIBLINGS_SIZE_MAX, Sibling, Writer};
 
@@ -118,7 +118,7 @@ pub const DEFAULT_NAME: &str = "default";
 /// Returns the manifest of a new backup. It omits `shared` if that is the only keyspace and is
 /// unaltered, so that the backup has format 1.
 pub fn manifest(mut keyspaces: Vec<Keyspace>) -> Manifest {
-    if keyspaces == [initial_shared()] {
+    if matches!(&keyspaces[..], [only] if is_initial_shared(only)) {
         keyspaces.clear();
     }
     keyspaces.sort_by_key(|keyspace| keyspace.number);

@@ -177,7 +177,14 @@ static ROWS: &[Row] = &[
             Ok(())
         },
     ),
-    read_only("maxmemory", |_, env| env.memory_max.to_string()),
+    writable(
+        "maxmemory",
+        |_, env| env.memory_max.to_string(),
+        |_, _| {
+            Err("use `evenkeel keyspace alter NAME --memory-max SIZE`, or change `node.memory_max` and \
+                 restart the node".to_owned())
+        },
+    ),
     writable(
         "maxmemory-clients",
         |settings, _| settings.limits.total_max().to_string(),
@@ -186,7 +193,11 @@ static ROWS: &[Row] = &[
             Ok(())
         },
     ),
-    read_only("maxmemory-policy", |_, env| env.policy_name.clone()),
+    writable(
+        "maxmemory-policy",
+        |_, env| env.policy_name.clone(),
+        |_, _| Err("use `evenkeel keyspace alter NAME --eviction POLICY`".to_owned()),
+    ),
     writable(
         "notify-keyspace-events",
         |settings, _| settings.notifications.to_string(),

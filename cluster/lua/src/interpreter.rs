@@ -3,6 +3,7 @@
 use std::cell::Cell;
 
 use bytes::Bytes;
+use evenkeel_runtime::memory::scaled;
 use evenkeel_wire::reply::Reply;
 use mlua::{Error, Function, HookTriggers, Lua, LuaOptions, StdLib, Table, Value, VmState};
 
@@ -62,7 +63,7 @@ pub fn run(
 fn with_interpreter<T>(work: impl FnOnce(&Interpreter) -> T) -> T {
     let interpreter = IDLE.take().map_or_else(Interpreter::new, Ok).expect("the sandbox is valid");
     let lua = &interpreter.lua;
-    lua.set_memory_limit(lua.used_memory() + MEMORY_MAX).expect("mlua owns the allocator");
+    lua.set_memory_limit(lua.used_memory() + scaled(MEMORY_MAX)).expect("mlua owns the allocator");
     set_hook(lua, HOOK_INTERVAL).expect("a global hook allocates nothing in Lua");
     let result = work(&interpreter);
     IDLE.set(Some(interpreter).filter(|it| it.lua.used_memory() <= RETAINED_MEMORY_MAX));

@@ -45,7 +45,10 @@ pub enum Stop {
     )]
     Work,
     /// The script's values take too much memory.
-    #[error("the script exceeded its limit of {MEMORY_MAX} bytes of memory")]
+    #[error(
+        "the script exceeded its limit of {} bytes of memory",
+        evenkeel_runtime::memory::scaled(MEMORY_MAX)
+    )]
     Memory,
     /// A reply, a command or a string is too large.
     #[error("the script exceeded its limit of {OUTPUT_SIZE_MAX} bytes for one result")]

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use evenkeel_wire::reply::Reply;
 
 #[doc(hidden)]
-pub use self::backup::initial_shared;
+pub use self::backup::{initial_shared, is_initial_shared};
 pub use self::items::{ItemCommand, ItemCondition, ItemReply};
 pub use self::keyspaces::*;
 pub use self::liveness::Liveness;

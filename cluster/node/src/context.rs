@@ -65,10 +65,14 @@ struct OpenKeyspace {
 }
 
 impl NodeContext {
-    pub(crate) fn new(config: NodeConfig, replica: ReplicaId) -> Rc<NodeContext> {
+    pub(crate) fn new(
+        config: NodeConfig,
+        replica: ReplicaId,
+        pool_bytes: Option<u64>,
+    ) -> Rc<NodeContext> {
         Rc::new(NodeContext {
             timeouts: Timeouts::new(config.request_timeout, config.timing.heartbeat.0),
-            settings: SettingsTable::new(&config),
+            settings: SettingsTable::new(&config, pool_bytes),
             config,
             replica,
             stopping: Cell::default(),
@@ -191,8 +195,11 @@ impl NodeContext {
         self.keyspaces.borrow().get(&keyspace).map_or("default", |it| &it.name).to_owned()
     }
 
-    /// Returns how an operator changes the memory budget of an open keyspace.
-    pub(crate) fn budget_setting(&self, keyspace: KeyspaceId) -> String {
+    /// Returns how an operator raises the memory of an open keyspace, which now has `bytes_max`.
+    pub(crate) fn budget_setting(&self, keyspace: KeyspaceId, bytes_max: u64) -> String {
+        if self.settings.is_limited_by_pool(&self.settings.of(keyspace), bytes_max) {
+            return "`node.memory_max`".to_owned();
+        }
         if keyspace == DEFAULT_ID && self.settings.altered(0).memory_bytes_max.is_none() {
             return "`keyspaces.default.memory_max`".to_owned();
         }

@@ -51,6 +51,7 @@ mod gossip;
 mod health;
 mod long_work;
 mod maintenance;
+mod memory_pool;
 mod multi_master;
 mod pipeline;
 mod placement;

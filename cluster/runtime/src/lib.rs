@@ -35,6 +35,8 @@ mod combinators;
 mod compat;
 mod deadlines;
 mod digest;
+#[doc(hidden)]
+pub mod memory;
 #[cfg(not(madsim))]
 mod production;
 #[cfg(madsim)]

@@ -67,13 +67,13 @@ impl Store {
         } else if !self.is_shrinking() {
             return false;
         }
-        let (mut work, mut chances) = (0, CHANCES_MAX);
-        while work < STEP_WORK_MAX && self.memory_bytes_max < self.bytes_used() {
-            let Some(done) = self.shrink_once(&mut chances) else {
-                self.enforced_bytes_max = self.memory_bytes_max;
-                return false;
-            };
-            work += done;
+        // The samples of `auto` could fill a much lower budget.
+        if self.memory_bytes_max < self.bytes_used() / 8 * 7 {
+            self.policy.drop_samples();
+        }
+        if !self.evict_step() {
+            self.enforced_bytes_max = self.memory_bytes_max;
+            return false;
         }
         // This can raise the limit, because the first evictions build the ghost queue.
         self.enforced_bytes_max = self.bytes_used().max(self.memory_bytes_max);
@@ -82,6 +82,16 @@ impl Store {
 
     pub(super) fn is_shrinking(&self) -> bool {
         self.memory_bytes_max < self.enforced_bytes_max
+    }
+
+    /// Does one step of work towards the budget. Returns `false` if nothing more can be freed.
+    pub(super) fn evict_step(&mut self) -> bool {
+        let (mut work, mut chances) = (0, CHANCES_MAX);
+        while work < STEP_WORK_MAX && self.memory_bytes_max < self.bytes_used() {
+            let Some(done) = self.shrink_once(&mut chances) else { return false };
+            work += done;
+        }
+        true
     }
 
     /// Frees some memory or gives one item a second chance. Returns the work done, or `None` if

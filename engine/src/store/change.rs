@@ -80,7 +80,10 @@ impl Store {
     pub(super) fn record_sampled_lookup(&mut self, hash: u64, address: Option<ItemAddress>) {
         let resident = address.filter(|address| self.arena.queue(*address).has_values());
         let size = resident.map(|address| self.header(address).item_size(self.tier, true) as u32);
-        self.policy.record_lookup(hash, size, self.arena.resident_len(), self.memory_bytes_max);
+        // With `evict_some`, a full store can be far below its budget.
+        let capacity =
+            if self.has_evicted_early { self.bytes_used() } else { self.memory_bytes_max };
+        self.policy.record_lookup(hash, size, self.arena.resident_len(), capacity);
     }
 
     /// Inserts a key, or replaces its item at `old`, and then evicts down to the budget.
@@ -93,6 +96,7 @@ impl Store {
         key: &[u8],
         value: Option<&[u8]>,
     ) {
+        self.access_count += 1;
         header.generation = self.flushed.generation(slot);
         match old {
             None => {

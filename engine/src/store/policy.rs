@@ -190,9 +190,14 @@ impl Policy {
     /// Frees a small part of the access history if it is too large for `len` items. Returns whether
     /// it did. The history of a large cache could otherwise fill a lowered budget.
     pub(super) fn shrink(&mut self, len: usize) -> bool {
-        self.auto.as_mut().is_some_and(|auto| auto.drop_shadows())
-            || self.history.shrink(len)
-            || self.sketch.shrink(len)
+        self.history.shrink(len) || self.sketch.shrink(len)
+    }
+
+    /// Makes `auto` begin its simulation again.
+    pub(super) fn drop_samples(&mut self) {
+        if let Some(auto) = &mut self.auto {
+            auto.drop_shadows();
+        }
     }
 
     /// Returns whether this key is in the sample of `auto`.

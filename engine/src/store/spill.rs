@@ -55,7 +55,7 @@ impl Store {
     pub fn wants_spill(&self) -> bool {
         let key_bytes = self.arena.bytes(Queue::Keys);
         KEY_BYTES_MIN.max(self.spare_bytes() / 2) < key_bytes
-            && self.memory_bytes_max / 8 * 7 <= self.bytes_used()
+            && (self.must_spill || self.memory_bytes_max / 8 * 7 <= self.bytes_used())
             && self.may_spill()
     }
 
@@ -65,12 +65,15 @@ impl Store {
     }
 
     fn spare_bytes(&self) -> u64 {
+        if self.must_spill {
+            return self.arena.bytes(Queue::Keys);
+        }
         let volatile = self.deadlines.bytes() + self.arena.bytes(Queue::Volatile);
         self.memory_bytes_max
             .saturating_sub(self.index_bytes() + self.ordered_index_bytes() + volatile)
     }
 
-    fn may_spill(&self) -> bool {
+    pub(super) fn may_spill(&self) -> bool {
         self.segment_usage.is_tracking() && (!self.is_ordered() || self.may_spill_ordered)
     }
 

@@ -395,7 +395,7 @@ fn parse_keyspace(reply: &Reply) -> Option<Keyspace> {
         replication: text("replication")?,
         replicas: number("replicas")?.try_into().ok()?,
         shards: number("shards")?.try_into().ok()?,
-        memory_bytes_max: number("memory_max")?,
+        memory_bytes_max: if number("memory_auto") == Some(1) { 0 } else { number("memory_max")? },
         eviction: text("eviction")?,
         default_ttl_ms: number("default_ttl_ms")?,
         acks: text("acks")?,

@@ -29,7 +29,7 @@ use super::{active_faults, injector};
 use crate::checkers::audit::tables;
 use crate::random::Random;
 use crate::reports::coverage::Kind;
-use crate::scenarios::plan::{Knobs, NamedWorkload, Planned};
+use crate::scenarios::plan::{Knobs, NamedWorkload, Planned, Setting};
 use crate::simulation::{CLIENT_PORT, HTTP_PORT, PEER_PORT, World, address, world};
 use crate::workloads::cache;
 use crate::workloads::keyspaces::zones;
@@ -127,6 +127,8 @@ async fn process(index: NodeIndex) {
     let config = reconfigured(&world, index);
     let mut options = zones::start_options(&world, index, &config);
     options.without_rebalancer = !world.plan.knobs.has_workload(NamedWorkload::Rebalancer);
+    options.memory_pool_bytes =
+        world.plan.knobs.setting(Setting::MemoryPoolKib).map(|kib| kib << 10);
     options.cache_disk = world.plan.knobs.cache_disk.then(|| cache::disk(&world, index));
     let node = match Node::start_with_options(config, disk, options).await {
         Ok(node) => node,

@@ -12,7 +12,7 @@ use evenkeel_runtime::simulated;
 use super::{World, world};
 use crate::checkers::invariants::names::ShardName;
 use crate::checkers::{
-    audit, full_device, gossip, log_reader, one_failure, replicas, scrub, topology,
+    audit, full_device, gossip, log_reader, memory_pool, one_failure, replicas, scrub, topology,
 };
 use crate::environment::{injector, lost_flush, machine_faults, operator, readmission};
 use crate::random::Random;
@@ -79,6 +79,7 @@ pub(super) async fn finish(world: &Rc<World>) {
     keyspaces::rebalancer::check(world).await;
     keyspaces::zones::check(world).await;
     replicas::check(world).await;
+    memory_pool::check(world).await;
     commands::read_back(world).await;
     keyspaces::paxos::check(world).await;
     keyspaces::multi_master::convergence::check(world).await;

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use crate::binary::{CommandResult, TempDir, run};
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, SMALL_CLUSTER};
 use crate::resp::{Reply, Resp};
 
 const KEY_COUNT: i64 = 100;
@@ -107,7 +107,8 @@ fn check_restore_over_existing_keys(cluster: &Cluster, file: &Path) {
 fn a_backup_and_an_export_restore_all_keyspaces() {
     let temp = TempDir::new();
     let [plain, backup, export] = ["plain", "backup", "export"].map(|name| temp.path.join(name));
-    let start = |name, nodes| Cluster::start_small(&temp.path.join(name), nodes);
+    let arguments = [&SMALL_CLUSTER[..], &["--set", "node.memory_max=1GiB"]].concat();
+    let start = |name, nodes| Cluster::start_with(&temp.path.join(name), nodes, &arguments);
     let source = start("source", 3);
     exits_with(0, snapshot(&source, &["create", "--to"], &plain));
     fill(&mut source.connect(1));

@@ -5,8 +5,9 @@ use std::net::TcpStream;
 
 use crate::binary::{Process, TempDir, incompressible, signal};
 use crate::cluster::{free_ports, wait_until};
-use crate::resp::{Reply, Resp};
+use crate::resp::{Reply, Resp, words};
 use crate::serve::{serve, wait_until_serving};
+use crate::standalone::Standalone;
 
 const KEY_SIZE: usize = 4_000;
 /// The `default` keyspace always allows this many bytes of keys, in addition to its values.
@@ -154,4 +155,58 @@ fn clients_that_do_not_read_cannot_exceed_the_client_memory_limit() {
     let grown = peak_mib(&node) - before;
     stop(node);
     assert!(grown < 2 * 64, "the node grew by {grown} MiB"); // The allocator retains freed memory.
+}
+
+/// Writes values of 64 KiB until one is refused. Returns that reply, or `OK`.
+fn write_mib(resp: &mut Resp, keyspace: &str, mib: usize) -> Reply {
+    assert_eq!(resp.ask(&format!("SELECT {keyspace}")), ok());
+    let value = vec![b'v'; (64 << 10) - 64];
+    let set = |key: usize| resp.call(&[b"SET", key.to_string().as_bytes(), &value]).unwrap();
+    (0..16 * mib).map(set).find(|reply| *reply != ok()).unwrap_or_else(ok)
+}
+
+#[test]
+fn keyspaces_share_the_memory_limit_by_demand() {
+    const POOL_MIB: usize = 32;
+    let node = Standalone::start(&["node.memory_max=128MiB", "cluster.shards=2"]);
+    let mut resp = node.connect();
+    let used_mib = |keyspace: &str| {
+        let fields = words(node.connect().ask(&format!("EVENKEEL KEYSPACE SHOW {keyspace}")));
+        let (_, rest) = fields.split_once("memory_used_here ").unwrap();
+        rest.split(' ').next().unwrap().parse::<usize>().unwrap() >> 20
+    };
+    wait_until("`shared` has no budget", || {
+        words(resp.ask("EVENKEEL KEYSPACE SHOW shared")).contains("memory_auto 1")
+    });
+    assert_eq!(resp.ask("EVENKEEL KEYSPACE CREATE jobs REPLICATION local EVICTION none"), ok());
+    let wait_for_pool = || {
+        let total = || ["default", "cache", "shared", "jobs"].map(used_mib).iter().sum::<usize>();
+        wait_until("the keyspaces are within the limit", || total() <= POOL_MIB);
+    };
+
+    // Values that are on disk do not displace the keys of a cache.
+    assert_eq!(
+        [write_mib(&mut resp, "cache", 16), write_mib(&mut resp, "default", 40)],
+        [ok(), ok()]
+    );
+    wait_for_pool();
+    assert_eq!(
+        [resp.ask("DBSIZE"), resp.ask("SELECT cache"), resp.ask("DBSIZE")],
+        [Reply::Integer(640), ok(), Reply::Integer(256)]
+    );
+
+    wait_until("a busy cache has most of the memory", || {
+        assert_eq!(write_mib(&mut resp, "shared", 2 * POOL_MIB), ok());
+        wait_for_pool();
+        POOL_MIB * 7 / 8 <= used_mib("shared")
+    });
+
+    let refusal = words(write_mib(&mut resp, "jobs", 2 * POOL_MIB));
+    assert!(refusal.contains("OOM") && refusal.contains("`node.memory_max`"), "{refusal}");
+    assert_eq!(
+        [write_mib(&mut resp, "shared", 1), write_mib(&mut resp, "default", 1)],
+        [ok(), ok()]
+    );
+    wait_for_pool();
+    assert!(POOL_MIB * 7 / 8 <= used_mib("jobs"));
 }

@@ -41,7 +41,7 @@ pub(crate) struct UpArguments {
     /// the directory. The directory then stays secure without this option.
     #[arg(long)]
     pub secure: bool,
-    /// Set a configuration key on every node, e.g. `--set keyspaces.default.memory_max=1GiB`.
+    /// Set a configuration key on every node, e.g. `--set node.memory_max=1GiB`.
     #[arg(long = "set", value_name = "SECTION.KEY=VALUE")]
     pub settings: Vec<String>,
 }

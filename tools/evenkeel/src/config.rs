@@ -30,6 +30,7 @@ mod keys;
 pub(crate) mod keyspace_settings;
 mod listen;
 pub(crate) mod log;
+pub(crate) mod memory;
 mod security;
 mod sources;
 pub(crate) mod tls;
@@ -102,6 +103,8 @@ pub(crate) struct Node {
     zone: Option<String>,
     machine: Option<String>,
     weight: u32,
+    #[serde(deserialize_with = "value::optional_memory_size")]
+    pub memory_max: Option<ByteSize>,
     #[serde(deserialize_with = "value::milliseconds")]
     pub shutdown_delay_ms: u64,
 }
@@ -162,7 +165,7 @@ pub(crate) struct Keyspaces {
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Keyspace {
-    #[serde(deserialize_with = "value::memory_size")]
+    #[serde(deserialize_with = "value::budget", serialize_with = "value::write_budget")]
     pub memory_max: ByteSize,
     pub eviction: Eviction,
     pub default_ttl: keyspace_settings::Ttl,
@@ -175,7 +178,7 @@ pub(crate) struct Keyspace {
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct CacheKeyspace {
-    #[serde(deserialize_with = "value::memory_size")]
+    #[serde(deserialize_with = "value::budget", serialize_with = "value::write_budget")]
     pub memory_max: ByteSize,
     pub eviction: Eviction,
     pub default_ttl: keyspace_settings::Ttl,
@@ -232,7 +235,7 @@ pub(crate) struct ClientLimits {
     pub bulk_max: ByteSize,
     pub query_max: ByteSize,
     pub output_max: ByteSize,
-    #[serde(deserialize_with = "value::memory_size")]
+    #[serde(deserialize_with = "value::budget", serialize_with = "value::write_budget")]
     pub client_memory_max: ByteSize,
     #[serde(deserialize_with = "value::milliseconds")]
     pub idle_ms_max: u64,
@@ -391,6 +394,7 @@ impl Config {
             self.check_advertised_addresses()?;
         }
         self.log.level = self.log.level.split(',').map(str::trim).collect::<Vec<_>>().join(",");
+        self.complete_memory()?;
         self.check()?;
         Ok(self)
     }
@@ -464,7 +468,7 @@ impl Config {
             ("cache", cache.memory_max, cache.ttl_jitter_percent),
         ];
         for (name, ByteSize(bytes), percent) in keyspaces {
-            ensure(MEMORY_SIZE_MIN <= bytes, || {
+            ensure(MEMORY_SIZE_MIN <= bytes || ByteSize(bytes) == memory::AUTO, || {
                 format!("`keyspaces.{name}.memory_max` is {bytes} bytes, must be at least 1 MiB")
             })?;
             ensure(percent <= TTL_JITTER_PERCENT_MAX, || {

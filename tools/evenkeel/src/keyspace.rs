@@ -238,6 +238,13 @@ async fn report_change(
     }
     let keyspaces = listing::fetch(connection).await?;
     let keyspace = listing::find(&keyspaces, name)?;
+    let counted = keyspaces.iter().filter(|other| !other.is_database() || other.name == name);
+    let total = counted.map(|other| other.own_budget().0).fold(0, u64::saturating_add);
+    if let Some(warning) =
+        keyspace.memory_pool_bytes.and_then(|pool| memory::pool_shortage(total, pool))
+    {
+        print_notice(&format!("warning: {warning}"));
+    }
     show(target.output, keyspace, &format_list(std::slice::from_ref(keyspace)))
 }
 
@@ -284,7 +291,10 @@ fn format_list(keyspaces: &[Keyspace]) -> String {
             keyspace.replication.clone(),
             if_sharded(keyspace, keyspace.replicas),
             if_sharded(keyspace, keyspace.shards),
-            ByteSize(keyspace.memory_bytes_max).to_string(),
+            match keyspace.memory_auto {
+                true => format!("auto (up to {})", ByteSize(keyspace.memory_bytes_max)),
+                false => ByteSize(keyspace.memory_bytes_max).to_string(),
+            },
             keyspace.eviction.clone(),
             Ttl(keyspace.default_ttl_ms).to_string(),
             optional(&keyspace.acks),

@@ -9,6 +9,7 @@ use evenkeel_wire::reply::Reply;
 use serde::Serialize;
 
 use crate::config::keyspace_settings::{Alterable, Settings, Ttl};
+use crate::config::memory::AUTO;
 use crate::connection::Connection;
 use crate::connection::replies::{Info, field, integer, list, string};
 use crate::failure::{Exit, Failure};
@@ -30,6 +31,10 @@ pub(crate) struct Keyspace {
     pub shards_with_leader: u16,
     /// The budget on each node.
     pub memory_bytes_max: u64,
+    /// The keyspace has no budget, and `memory_bytes_max` is the most that it can get.
+    pub memory_auto: bool,
+    /// The memory of all keyspaces on the node that answered, if it has a limit.
+    pub memory_pool_bytes: Option<u64>,
     pub eviction: String,
     pub default_ttl_ms: u64,
     pub acks: Option<String>,
@@ -73,6 +78,10 @@ impl Keyspace {
         is_database(&self.name, self.number)
     }
 
+    pub(crate) fn own_budget(&self) -> ByteSize {
+        if self.memory_auto { AUTO } else { ByteSize(self.memory_bytes_max) }
+    }
+
     pub(crate) fn uses_consensus(&self) -> bool {
         self.replication.parse().is_ok_and(Mode::uses_consensus)
     }
@@ -100,7 +109,7 @@ impl Keyspace {
             alterable: Alterable {
                 split_size: self.split_size_bytes.map(ByteSize),
                 replicas: has_shards.then_some(self.replicas),
-                memory_max: Some(ByteSize(self.memory_bytes_max)),
+                memory_max: Some(self.own_budget()),
                 default_ttl: Some(Ttl(self.default_ttl_ms)),
                 eviction: Some(self.eviction.clone()),
                 ttl_jitter_percent: Some(self.ttl_jitter_percent),
@@ -187,6 +196,8 @@ pub(crate) fn parse(reply: &Reply) -> Vec<Keyspace> {
         shards: number(reply, "shards"),
         shards_with_leader: number(reply, "shards_with_leader"),
         memory_bytes_max: number(reply, "memory_max"),
+        memory_auto: number::<u8>(reply, "memory_auto") == 1,
+        memory_pool_bytes: optional_number(reply, "memory_pool_here"),
         eviction: optional(reply, "eviction").unwrap_or_default(),
         default_ttl_ms: number(reply, "default_ttl_ms"),
         acks: optional(reply, "acks"),

@@ -28,7 +28,26 @@ pub(crate) fn node_shortage(budgets: u64, limit_bytes: u64) -> Option<String> {
     Some(format!("warning: the memory budgets of all keyspaces {excess}; lower {OTHER_BUDGETS}"))
 }
 
+/// Returns a warning if the keyspaces' own budgets exceed the memory that a node has for all keyspaces.
+pub(crate) fn pool_shortage(budgets: u64, pool_bytes: u64) -> Option<String> {
+    (pool_bytes < budgets).then(|| format!(
+        "the memory budgets total {}, but `node.memory_max` leaves the keyspaces only {}; raise it, \
+             or lower {OTHER_BUDGETS}", mib(budgets), mib(pool_bytes)))
+}
+
 fn compare(config: &Config, others: u64, node_count: u64, limit: &Limit) -> Option<String> {
+    if let Some((own, pool)) = config.node.memory_max.zip(config.memory_pool_bytes()) {
+        if limit.bytes < own.0.saturating_mul(node_count) {
+            return Some(format!(
+                "`node.memory_max` is {own}, so {node_count} node(s) can take more than {} ({}), and \
+                 the kernel may kill a node as its data grows",
+                limit.owner,
+                mib(limit.bytes)
+            ));
+        }
+        let built_in = [config.keyspaces.default.memory_max.0, config.keyspaces.cache.memory_max.0];
+        return pool_shortage(built_in.into_iter().fold(others, u64::saturating_add), pool);
+    }
     let budgets = [
         ("`keyspaces.default.memory_max`", config.keyspaces.default.memory_max),
         ("`keyspaces.cache.memory_max`", config.keyspaces.cache.memory_max),

@@ -16,13 +16,14 @@ use evenkeel_engine::flash::{self, discard};
 use evenkeel_engine::keys::Encryption;
 use evenkeel_gateway::gateway::{Gateway, GatewayConfig};
 use evenkeel_gateway::limits::Limits;
+use evenkeel_node::api::SHARED_NAME;
 use evenkeel_node::config::{
     CacheDisk, ClusterConfig, ClusterMode, HISTORY_MAX, Member, NodeConfig, PipelineOrdering,
     RETAINED_MAX, StartOptions,
 };
 use evenkeel_node::error::NodeError;
 use evenkeel_node::node::Node;
-use evenkeel_runtime::{Either, block_on, either, process, random_u64, sleep};
+use evenkeel_runtime::{Either, block_on, either, process, random_u64, sleep, timeout};
 use futures_util::future::{FutureExt, join, select_all};
 use tracing::{info, warn};
 
@@ -52,6 +53,8 @@ mod tls;
 
 /// How long a stopping node waits for other nodes to take over the shards it leads.
 const DRAIN_MAX: Duration = Duration::from_secs(10);
+/// How long a new node keeps its client ports closed until `shared` has its declared settings.
+const DECLARATION_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// Approximate number of segments in a size-limited log. A few segments are always open or
 /// reserved, so smaller segments leave more of the limit for garbage to accumulate before
@@ -74,6 +77,9 @@ pub(crate) fn run(arguments: &ServeArguments) -> Result<(), Failure> {
         let logger = Logger::start(&config)?;
         sources.warning().inspect(|warning| warn!("{warning}"));
         descriptors::raise();
+        if let Some(ByteSize(limit)) = config.node.memory_max {
+            evenkeel_runtime::memory::set_limit(limit);
+        }
         let reloader = Reloader::new(sources, logger, hangups, &config);
         let result = serve(&config, reloader, arguments.until_stdin_ends).await;
         logger.finish(result.as_ref().err());
@@ -90,10 +96,12 @@ async fn serve(config: &Config, reloader: Reloader, until_stdin_ends: bool) -> R
     for warning in preflight::warnings(config) {
         warn!("{warning}");
     }
-    let was_empty = auto_join::is_new_node(config);
+    let was_empty = crate::inspect::identity(&config.node.dir).is_ok_and(|found| found.is_none());
     let mut stop_requested = pin!(wait_for_stop_request(until_stdin_ends));
     let running =
-        match either(stop_requested.as_mut(), start(config, encryption, &certificates)).await {
+        match either(stop_requested.as_mut(), start(config, encryption, &certificates, was_empty))
+            .await
+        {
             // No request was served yet, so there is nothing to transfer or flush.
             Either::Left(_) => return Ok(()),
             Either::Right(running) => running?,
@@ -110,7 +118,9 @@ async fn serve(config: &Config, reloader: Reloader, until_stdin_ends: bool) -> R
     let create_keyspaces = async {
         keyspaces::warn_of_altered(node, config);
         // First, because the databases copy its settings, and another keyspace could take its number.
-        keyspaces::declare_shared(node, &config.keyspaces.declared).await;
+        if was_empty {
+            keyspaces::declare_shared(node, config).await;
+        }
         let declared = keyspaces::create_declared(node, &config.keyspaces.declared);
         join(declared, databases::create(node, config)).await;
         std::future::pending::<Infallible>().await
@@ -183,6 +193,7 @@ async fn start(
     config: &Config,
     encryption: Option<Encryption>,
     certificates: &Certificates,
+    was_empty: bool,
 ) -> Result<Running, Failure> {
     // The connection limit depends on the number of log files, so take it before the node adds any.
     let gateway_config = gateway_config(config);
@@ -194,6 +205,7 @@ async fn start(
     options.cache_disk = cache_disk(config, encryption.as_ref())?;
     options.default_ttls_ms =
         [config.keyspaces.default.default_ttl.0, config.keyspaces.cache.default_ttl.0];
+    options.memory_pool_bytes = config.memory_pool_bytes();
     options.profile = config.node.profile();
     options.join.clone_from(&config.cluster.join);
     options.added_nodes.clone_from(&config.cluster.added_nodes);
@@ -210,6 +222,11 @@ async fn start(
     // is its own, and before the first client connects.
     if config.keyspaces.cache.disk_max.0 == 0 {
         discard_cache(&config.node.dir).await?;
+    }
+    if was_empty && config.keyspaces.declared.0.contains_key(SHARED_NAME) {
+        // Before any client can write to a keyspace that may be replaced.
+        let _or_later =
+            timeout(DECLARATION_WAIT_MAX, Box::pin(keyspaces::declare_shared(&node, config))).await;
     }
     let gateway = listeners::start(config, &node, gateway_config, security).await?;
     gateway.report_process(evenkeel_gateway::process::usage);
@@ -352,7 +369,7 @@ fn node_config(config: &Config, encryption: Option<Encryption>) -> NodeConfig {
         scrub_interval: Duration::from_secs(3600 * config.storage.scrub_interval_hours),
         request_timeout: Duration::from_millis(config.cluster.request_timeout_ms),
         replica_staleness_max: Duration::from_millis(config.cluster.replica_staleness_ms_max),
-        history_max: HISTORY_MAX,
+        history_max: evenkeel_runtime::memory::scaled(HISTORY_MAX),
         retained_max: RETAINED_MAX,
     }
 }

@@ -43,6 +43,8 @@ const READY_US_MAX: u64 = 60_000_000;
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 const WATCH_INTERVAL: Duration = Duration::from_millis(100);
 const STOP_US_MAX: u64 = 30_000_000;
+/// The lowest default of `node.memory_max`.
+const MEMORY_MIB_MIN: u64 = 256;
 
 /// Runs the cluster until a termination signal arrives.
 pub(crate) fn run(arguments: &UpArguments) -> Result<(), Failure> {
@@ -56,7 +58,7 @@ async fn up(arguments: &UpArguments) -> Result<(), Failure> {
     if arguments.secure {
         cluster_dir.make_secure();
     }
-    let plans = plan(arguments, &cluster_dir)?;
+    let plans = plan(arguments, &mut cluster_dir)?;
     if cluster_dir.is_new() {
         keyspaces::check_initial_of_new_cluster(&plans[0])?;
     }
@@ -101,13 +103,14 @@ fn new_cluster_id() -> u64 {
     (random_u64() >> 11).max(1)
 }
 
-fn plan(arguments: &UpArguments, cluster_dir: &ClusterDir) -> Result<Vec<NodePlan>, Failure> {
+fn plan(arguments: &UpArguments, cluster_dir: &mut ClusterDir) -> Result<Vec<NodePlan>, Failure> {
     let invalid = |error: ConfigError| {
         Failure::new(Exit::Usage, "cannot configure the nodes").because(&error)
     };
     let redis_port = arguments.redis_port.map(|port| format!("listen.redis=127.0.0.1:{port}"));
     let flags = [&arguments.settings, redis_port.as_slice()].concat();
     let chosen = user_settings(&flags).map_err(invalid)?;
+    let limit = memory_setting(arguments.nodes, &chosen, cluster_dir);
     let choices = choices(&chosen, arguments).map_err(invalid)?;
     let addresses = ports::choose(arguments.port, arguments.nodes, choices)?;
     let members = addresses.iter().zip(1..).map(|(it, number)| (format!("node-{number}"), *it));
@@ -142,11 +145,29 @@ fn plan(arguments: &UpArguments, cluster_dir: &ClusterDir) -> Result<Vec<NodePla
         own.extend(http.map(|address| format!("listen.http={address}")));
         own.extend(thrift.map(|address| format!("listen.thrift={address}")));
         own.extend(redis.map(|address| format!("listen.redis={address}")));
-        let settings = [chosen.clone(), parse(&own)?].concat();
+        let settings = [parse(limit.as_slice())?, chosen.clone(), parse(&own)?].concat();
         let text = format!("{CONFIG_HEADER}{}", config::render(None, &settings)?);
         Ok(NodePlan { name, client, config: Config::load(None, &settings)?, text })
     });
     plans.collect::<Result<_, ConfigError>>().map_err(invalid)
+}
+
+/// Returns the default of `node.memory_max`, with which the nodes take half of the machine's memory. A cluster
+/// that was created with only budgets has none.
+fn memory_setting(
+    node_count: u16,
+    chosen: &[Override],
+    cluster_dir: &mut ClusterDir,
+) -> Option<String> {
+    let has_limit = chosen.iter().any(|setting| setting.key() == "node.memory_max");
+    let has_budget = chosen.iter().any(|setting| setting.key().ends_with("memory_max"));
+    if cluster_dir.is_new() && (has_limit || !has_budget) {
+        cluster_dir.limit_memory();
+    }
+    let share_mib = (crate::memory_limit::limit_bytes() / 2 / u64::from(node_count)) >> 20;
+    cluster_dir
+        .limits_memory()
+        .then(|| format!("node.memory_max={}MiB", share_mib.max(MEMORY_MIB_MIN)))
 }
 
 fn parse(settings: &[String]) -> Result<Vec<Override>, ConfigError> {

@@ -115,6 +115,9 @@ pub const SHARD_COUNT_MAX: u16 = 256;
 pub const SHARD_TOTAL_MAX: usize = 8_192;
 /// The smallest memory budget of a keyspace, in bytes.
 pub const MEMORY_BYTES_MIN: u64 = 64 * 1024;
+/// In place of a budget: the keyspace shares the memory of each node that has a limit.
+#[doc(hidden)]
+pub const MEMORY_AUTO: u64 = 0;
 /// The longest default TTL, in milliseconds: 100 years.
 pub const DEFAULT_TTL_MS_MAX: u64 = 100 * 365 * 24 * 3_600_000;
 /// More jitter would change a TTL too much.
@@ -190,7 +193,7 @@ pub struct KeyspaceEntry {
     pub mode: Mode,
     /// The target number of copies of each shard. A cluster with fewer nodes has fewer.
     pub replicas: u8,
-    /// The memory budget on each node, in bytes.
+    /// The memory budget on each node, in bytes, or 0 if the keyspace shares the node's memory.
     pub memory_bytes_max: u64,
     /// The name of the eviction policy.
     pub eviction: String,
@@ -475,7 +478,7 @@ impl KeyspaceEntry {
 
     fn validate(&self, map: &PlacementMap) -> Result<(), MapError> {
         options::check_memory(self.memory_bytes_max)?;
-        if (self.ttl_jitter_percent != 0 || self.is_ordered)
+        if (self.ttl_jitter_percent != 0 || self.is_ordered || self.memory_bytes_max == MEMORY_AUTO)
             && map.catalog.version < VERSION_SETTINGS
         {
             return Err(CatalogError::VersionTooLow { needed: VERSION_SETTINGS }.into());

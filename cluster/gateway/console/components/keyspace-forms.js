@@ -101,7 +101,7 @@ export async function alterKeyspace(keyspace) {
   ];
   const submit = async () => {
     /** @type {Record<string, unknown>} */
-    const previous = keyspace;
+    const previous = { ...keyspace, ...(keyspace.memory_auto && { memory_max_bytes: 0 }) };
     const json = valuesOf(shown.filter((setting) => setting.read() !== previous[setting.name]));
     if (Object.keys(json).length > 0) await request("PATCH", path`/keyspaces/${name}`, { json });
   };
@@ -161,10 +161,11 @@ function valuesOf(shown) {
  */
 function settings(partitioner, keyspace) {
   const { number, choice } = builders(keyspace);
-  const budget = keyspace?.memory_max_bytes ?? 256 * 2 ** 20;
+  const budget = keyspace && !keyspace.memory_auto ? keyspace.memory_max_bytes : null;
   const memory = quantity("the memory budget", SIZE_UNITS, budget, "MiB");
   const ttl = quantity("the default TTL", TIME_UNITS, keyspace?.default_ttl_ms ?? null, "minutes");
   ttl.amount.placeholder = "None";
+  memory.amount.placeholder = "Automatic";
   return [
     number("replicas", "Replicas", 9, "Copies of each key, at most one per node."),
     {
@@ -187,7 +188,7 @@ function settings(partitioner, keyspace) {
     {
       name: "memory_max_bytes",
       element: field("Memory budget", memory.element, "On each node."),
-      read: memory.read,
+      read: () => memory.read() ?? (keyspace ? 0 : null),
     },
     {
       name: "default_ttl_ms",

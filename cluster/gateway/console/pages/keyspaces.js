@@ -71,8 +71,10 @@ function keyspaceTable(keyspaces, refresh) {
       rowButton("Alter", it.name, () => alterKeyspace(it).then(refresh)),
       !it.built_in && rowButton("Drop", it.name, () => dropKeyspace(it).then(refresh)),
     ];
-  const memory = (/** @type {Keyspace} */ { node_memory_bytes: used, memory_max_bytes: max }) =>
-    usage(used, max, `${size(used)} of ${size(max)}`);
+  const memory = (/** @type {Keyspace} */ it) => {
+    const { node_memory_bytes: used, memory_max_bytes: max } = it;
+    return usage(used, max, `${size(used)} of ${size(max)}${it.memory_auto ? ", shared" : ""}`);
+  };
   return table(
     keyspaces,
     [

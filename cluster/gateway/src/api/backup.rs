@@ -299,7 +299,7 @@ fn define(info: &KeyspaceInfo) -> Option<Keyspace> {
         replication: info.mode.name().to_owned(),
         replicas: info.replicas,
         shards: info.shards.len() as u16,
-        memory_bytes_max: info.status.bytes_max,
+        memory_bytes_max: info.own_budget(),
         eviction: info.status.eviction.to_owned(),
         default_ttl_ms: info.default_ttl_ms,
         acks: info.acks.map_or("", |acks| acks.name()).to_owned(),

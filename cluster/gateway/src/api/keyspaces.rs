@@ -34,6 +34,8 @@ pub(crate) struct Keyspace {
     pub(crate) shards: usize,
     /// The memory budget on each node.
     pub(crate) memory_max_bytes: u64,
+    /// True if the keyspace has no budget of its own. `memory_max_bytes` is then the most that it can get.
+    pub(crate) memory_auto: bool,
     /// The eviction policy.
     pub(crate) eviction: &'static str,
     /// The TTL of a key that is written without one, or 0 for none.
@@ -74,7 +76,7 @@ pub(crate) struct KeyspaceSettings {
     /// The number of shards. Fixed at creation.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) shards: Option<u16>,
-    /// The memory budget on each node.
+    /// The memory budget on each node, or 0 to share the node's memory with other keyspaces.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) memory_max_bytes: Option<u64>,
     /// `fifo`, `lru`, `lfu`, `s3-fifo`, `auto` or `none`.
@@ -278,6 +280,7 @@ fn describe(info: &KeyspaceInfo) -> Keyspace {
         replicas: info.replicas,
         shards: info.shards.len(),
         memory_max_bytes: info.status.bytes_max,
+        memory_auto: !info.has_budget,
         eviction: info.status.eviction,
         default_ttl_ms: info.default_ttl_ms,
         ttl_jitter_percent: info.ttl_jitter_percent,

@@ -4,6 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::rc::Rc;
 
+use evenkeel_runtime::memory::scaled;
 use evenkeel_wire::reply::Reply;
 
 use crate::replies::values_size;
@@ -63,7 +64,7 @@ impl Inbox {
 
     /// Returns `false` if the message does not fit.
     pub(crate) fn add(&self, push: &Rc<Push>, is_stalled: bool) -> bool {
-        let is_short = is_stalled && !self.is_empty() && TOTAL_SIZE_MAX < push.total.get();
+        let is_short = is_stalled && !self.is_empty() && scaled(TOTAL_SIZE_MAX) < push.total.get();
         let fits = !is_short && self.size.get() + push.size <= SIZE_MAX;
         if fits {
             self.size.update(|size| size + push.size);

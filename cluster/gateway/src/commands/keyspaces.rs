@@ -4,7 +4,7 @@ use std::rc::Rc;
 use std::str::FromStr;
 
 use bytes::Bytes;
-use evenkeel_node::api::keyspace_limits::{RANGE_COUNT_MAX, SPLIT_KEY_SIZE_MAX};
+use evenkeel_node::api::keyspace_limits::{MEMORY_AUTO, RANGE_COUNT_MAX, SPLIT_KEY_SIZE_MAX};
 use evenkeel_node::api::{
     KeyspaceChange, KeyspaceInfo, KeyspaceOptions, KeyspaceShard, Mode, RangeInfo, printable,
 };
@@ -262,6 +262,9 @@ fn options(
             "NUMBER" => options.number.replace(number("NUMBER (2 to 255)", value)?).is_some(),
             "REPLICAS" => options.replicas.replace(number(&option, value)?).is_some(),
             "SHARDS" => options.shards.replace(number(&option, value)?).is_some(),
+            "MEMORY-MAX" if value.eq_ignore_ascii_case("auto") => {
+                options.memory_bytes_max.replace(MEMORY_AUTO).is_some()
+            }
             "MEMORY-MAX" => {
                 options.memory_bytes_max.replace(size("MEMORY-MAX (bytes)", value)?).is_some()
             }
@@ -362,6 +365,8 @@ fn fields(keyspace: &KeyspaceInfo, placement: Option<Reply>) -> Vec<(Reply, Repl
             ("ttl_jitter_percent", number(keyspace.ttl_jitter_percent.into())),
             ("ordered", number(keyspace.is_ordered.into())),
             ("altered", Reply::Array(altered.collect())),
+            ("memory_auto", number((!keyspace.has_budget).into())),
+            ("memory_pool_here", keyspace.pool_bytes.map_or(Reply::Null, number)),
         ])
         .map(|(name, value)| (Reply::text(name), value))
         .collect()

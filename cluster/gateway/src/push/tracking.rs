@@ -8,6 +8,7 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::rc::Rc;
 
 use bytes::Bytes;
+use evenkeel_runtime::memory::scaled;
 
 use crate::clients::subscriptions::Options;
 use crate::clients::{Client, ClientId};
@@ -79,7 +80,7 @@ impl Tracking {
             return;
         }
         self.size += ENTRY_OVERHEAD + key.len();
-        while SIZE_MAX < self.size
+        while scaled(SIZE_MAX) < self.size
             && let Some(old) = self.entries.range(&entry..).chain(&self.entries).next().cloned()
         {
             self.entries.remove(&old);

@@ -213,8 +213,8 @@ fn settings_change_while_clients_are_connected() {
         client.check("SLOWLOG LEN", ":0|").await;
         client
             .check(
-                "CONFIG SET maxmemory 1",
-                "-ERR CONFIG SET failed (possibly related to argument 'maxmemory') - it cannot be \
+                "CONFIG SET databases 1",
+                "-ERR CONFIG SET failed (possibly related to argument 'databases') - it cannot be \
              changed while the node runs: change the node's configuration and restart it|",
             )
             .await;

@@ -1,6 +1,6 @@
 //! What a backup needs to know of the catalog.
 
-use evenkeel_core::placement::catalog::{Acks, Mode, NUMBER_MIN, SHARED_NAME, plan};
+use evenkeel_core::placement::catalog::{Acks, MEMORY_AUTO, Mode, NUMBER_MIN, SHARED_NAME, plan};
 use evenkeel_wire::backup::Keyspace;
 
 /// Returns `shared` as a new cluster has it.
@@ -18,4 +18,11 @@ pub fn initial_shared() -> Keyspace {
         acks: Acks::default().name().to_owned(),
         ..Keyspace::default()
     }
+}
+
+/// Returns whether a keyspace is the `shared` of a new cluster, with or without a memory limit.
+#[doc(hidden)]
+pub fn is_initial_shared(keyspace: &Keyspace) -> bool {
+    *keyspace == initial_shared()
+        || *keyspace == Keyspace { memory_bytes_max: MEMORY_AUTO, ..initial_shared() }
 }

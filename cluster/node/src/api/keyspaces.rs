@@ -21,7 +21,7 @@ pub mod keyspace_limits {
         SPLIT_KEY_SIZE_MAX, SPLIT_SIZE_MIN, VERSION_KEYSPACES,
     };
     #[doc(hidden)]
-    pub use evenkeel_core::placement::catalog::{TTL_JITTER_PERCENT_MAX, VERSION_SETTINGS};
+    pub use evenkeel_core::placement::catalog::{MEMORY_AUTO, TTL_JITTER_PERCENT_MAX};
     pub use evenkeel_core::placement::{VOTER_COUNT_MAX, VOTER_COUNT_WANTED};
 
     /// Maximum size of a value in a multi-master keyspace, in bytes.
@@ -102,6 +102,11 @@ pub struct KeyspaceInfo {
     pub ttl_jitter_percent: u8,
     /// Whether the keyspace has an ordered index.
     pub is_ordered: bool,
+    /// Whether the keyspace has a memory budget of its own. Otherwise `status` has the most that it can get.
+    pub has_budget: bool,
+    /// The memory of all keyspaces together, if this node limits it.
+    #[doc(hidden)]
+    pub pool_bytes: Option<u64>,
     /// For a built-in keyspace, the settings on which the configuration has no effect.
     #[doc(hidden)]
     pub altered: AlteredSettings,
@@ -141,11 +146,18 @@ impl KeyspaceInfo {
         self.status.keys == 0 && redis_port::is_database(&self.name, self.number)
     }
 
-    /// Adds up the memory budgets. That of a database counts once it has keys.
+    /// Returns the budget as a setting, which is `MEMORY_AUTO` without one.
+    #[doc(hidden)]
+    pub fn own_budget(&self) -> u64 {
+        if self.has_budget { self.status.bytes_max } else { keyspace_limits::MEMORY_AUTO }
+    }
+
+    /// Adds up the memory budgets, to at most the pool. That of a database counts once it has keys.
     #[doc(hidden)]
     pub fn total_budget(keyspaces: &[KeyspaceInfo]) -> u64 {
         let used = keyspaces.iter().filter(|keyspace| !keyspace.is_unused_database());
-        used.map(|keyspace| keyspace.status.bytes_max).fold(0, u64::saturating_add)
+        let total = used.map(|keyspace| keyspace.status.bytes_max).fold(0, u64::saturating_add);
+        total.min(keyspaces.first().and_then(|keyspace| keyspace.pool_bytes).unwrap_or(u64::MAX))
     }
 
     /// Describes a keyspace that has the name of `status`, one copy, no shards and no default TTL.
@@ -159,6 +171,8 @@ impl KeyspaceInfo {
             default_ttl_ms: 0,
             ttl_jitter_percent: 0,
             is_ordered: false,
+            has_budget: true,
+            pool_bytes: None,
             altered: AlteredSettings::default(),
             acks: None,
             conflicts: None,

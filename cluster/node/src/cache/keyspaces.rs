@@ -58,6 +58,14 @@ impl MemoryKeyspaces {
         self.stores.borrow().get(&id).cloned()
     }
 
+    /// Returns all keyspaces in memory. `cache` has no id.
+    pub(crate) fn all(&self) -> Vec<(Option<KeyspaceId>, Rc<LocalCache>)> {
+        self.refresh();
+        let mut all = vec![(None, Rc::clone(&self.built_in))];
+        all.extend(self.stores.borrow().iter().map(|(id, cache)| (Some(*id), Rc::clone(cache))));
+        all
+    }
+
     /// Returns the memory that all stores use, in bytes.
     pub(crate) fn bytes_used(&self) -> u64 {
         self.stores.borrow().values().map(|cache| cache.store().bytes_used()).sum()

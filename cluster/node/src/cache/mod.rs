@@ -63,6 +63,8 @@ pub(crate) struct LocalCache {
     feed: Rc<ChangeFeed>,
     /// See `limit_expiry`.
     expiry_limit_ms: Cell<Option<u64>>,
+    /// The memory pool may soon evict keys, however far the store is from its budget.
+    is_pool_short: Cell<bool>,
     store: RefCell<Store>,
     leases: RefCell<leases::Leases>,
     /// The version of the latest write.
@@ -122,7 +124,7 @@ impl LocalCache {
     ) -> Rc<LocalCache> {
         let mut store = Store::new(StoreOptions {
             tier: Tier::MemoryOnly,
-            memory_bytes_max: settings.memory_bytes_max,
+            memory_bytes_max: context.settings().memory_bytes_max(&settings),
             eviction: settings.eviction,
             slot_of: slots::slot,
         });
@@ -142,6 +144,7 @@ impl LocalCache {
             feed: Rc::clone(feed),
 
             expiry_limit_ms: Cell::default(),
+            is_pool_short: Cell::default(),
             store: RefCell::new(store),
             leases: RefCell::default(),
             last_version: Cell::default(),
@@ -152,15 +155,27 @@ impl LocalCache {
 
     /// Adopts the current settings of the keyspace.
     pub(crate) fn apply_settings(&self) {
-        let settings = match &self.origin {
+        let settings = self.settings();
+        if let Origin::Catalog { ttls, .. } = &self.origin {
+            ttls.set(settings.ttls);
+        }
+        self.context.settings().apply(&settings, &mut self.store_mut());
+    }
+
+    pub(crate) fn settings(&self) -> KeyspaceSettings {
+        match &self.origin {
             Origin::Configuration { .. } => self.context.settings().built_in(KEYSPACE_CACHE),
-            Origin::Catalog { id, ttls, .. } => {
-                let settings = self.context.settings().of(*id);
-                ttls.set(settings.ttls);
-                settings
-            }
-        };
-        settings.apply_to(&mut self.store_mut());
+            Origin::Catalog { id, .. } => self.context.settings().of(*id),
+        }
+    }
+
+    #[inline]
+    pub(crate) fn is_pool_short(&self) -> bool {
+        self.is_pool_short.get()
+    }
+
+    pub(crate) fn set_pool_short(&self, is_short: bool) {
+        self.is_pool_short.set(is_short);
     }
 
     pub(crate) fn name(&self) -> &str {

@@ -114,10 +114,13 @@ impl LocalCache {
         let (name, memory_bytes_max) = (self.name(), store.memory_bytes_max());
         let is_configured = matches!(self.origin, Origin::Configuration { .. })
             && self.context.settings().altered(self.number) == Default::default();
-        let (budget, eviction) = match is_configured {
+        let (mut budget, eviction) = match is_configured {
             true => ("keyspaces.cache.memory_max".to_owned(), "keyspaces.cache.eviction"),
             false => (format!("evenkeel keyspace alter {name} --memory-max"), "--eviction"),
         };
+        if self.context.settings().is_limited_by_pool(&self.settings(), memory_bytes_max) {
+            budget = "node.memory_max".to_owned();
+        }
         match store.eviction() {
             // The message starts with the Redis text, which clients match on.
             Eviction::None => ErrorKind::OutOfMemory.reply(format_args!(

@@ -101,6 +101,8 @@ pub struct StartOptions {
     pub pipeline_ordering: PipelineOrdering,
     /// The default TTLs of `default` and `cache` in milliseconds, or 0 for none.
     pub default_ttls_ms: [u64; 2],
+    /// The memory of all keyspaces together, in bytes. With it, a budget of 0 in `NodeConfig` means none.
+    pub memory_pool_bytes: Option<u64>,
 }
 
 /// Which pipelined reads and writes of a connection wait for each other.

@@ -4,7 +4,10 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 
 use evenkeel_core::placement::catalog::built_in::AlteredSettings;
-use evenkeel_core::placement::catalog::{Catalog, KeyspaceEntry, KeyspaceId, Mode, Partitioner};
+use evenkeel_core::placement::catalog::plan::MEMORY_BYTES_DEFAULT;
+use evenkeel_core::placement::catalog::{
+    Catalog, KeyspaceEntry, KeyspaceId, MEMORY_AUTO, Mode, Partitioner,
+};
 use evenkeel_engine::store::{Eviction, Store};
 
 use super::DEFAULT_ID;
@@ -13,7 +16,8 @@ use crate::config::NodeConfig;
 /// The settings that keyspaces of all modes have.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct KeyspaceSettings {
-    pub(crate) memory_bytes_max: u64,
+    /// The keyspace's own memory budget in bytes.
+    pub(crate) budget: Option<u64>,
     pub(crate) eviction: Eviction,
     pub(crate) ttls: TtlSettings,
     pub(crate) is_ordered: bool,
@@ -31,6 +35,7 @@ pub(crate) struct TtlSettings {
 /// The settings of all keyspaces, as of this node's placement map. The arrays are by the number of a
 /// built-in keyspace.
 pub(crate) struct SettingsTable {
+    pool_bytes: Option<u64>,
     configured: [Cell<KeyspaceSettings>; 2],
     altered: RefCell<[AlteredSettings; 2]>,
     /// The result of those two.
@@ -41,7 +46,7 @@ pub(crate) struct SettingsTable {
 impl KeyspaceSettings {
     pub(crate) fn of(entry: &KeyspaceEntry) -> KeyspaceSettings {
         KeyspaceSettings {
-            memory_bytes_max: entry.memory_bytes_max,
+            budget: budget_of(entry.memory_bytes_max),
             eviction: eviction_named(&entry.eviction),
             ttls: TtlSettings {
                 default_ms: entry.default_ttl_ms,
@@ -52,18 +57,10 @@ impl KeyspaceSettings {
         }
     }
 
-    /// Gives a store the policy and the budget. A periodic task evicts any excess.
-    pub(crate) fn apply_to(&self, store: &mut Store) {
-        store.set_eviction(self.eviction);
-        if store.memory_bytes_max() != self.memory_bytes_max {
-            store.resize(self.memory_bytes_max);
-        }
-    }
-
     fn with(self, altered: &AlteredSettings) -> KeyspaceSettings {
         let jitter_percent = altered.ttl_jitter_percent.map(|percent| percent as u8);
         KeyspaceSettings {
-            memory_bytes_max: altered.memory_bytes_max.unwrap_or(self.memory_bytes_max),
+            budget: altered.memory_bytes_max.map_or(self.budget, budget_of),
             eviction: altered.eviction.as_deref().map_or(self.eviction, eviction_named),
             ttls: TtlSettings {
                 default_ms: altered.default_ttl_ms.unwrap_or(self.ttls.default_ms),
@@ -75,22 +72,25 @@ impl KeyspaceSettings {
 }
 
 impl SettingsTable {
-    pub(super) fn new(config: &NodeConfig) -> SettingsTable {
+    pub(super) fn new(config: &NodeConfig, pool_bytes: Option<u64>) -> SettingsTable {
+        let configured_budget =
+            |bytes| if pool_bytes.is_some() { budget_of(bytes) } else { Some(bytes) };
         let default = KeyspaceSettings {
-            memory_bytes_max: config.default_memory_bytes,
+            budget: configured_budget(config.default_memory_bytes),
             eviction: config.default_eviction,
             ttls: TtlSettings { default_ms: 0, jitter_percent: config.default_ttl_jitter_percent },
             is_ordered: config.default_ordered,
             is_multi_master: false,
         };
         let cache = KeyspaceSettings {
-            memory_bytes_max: config.cache_memory_bytes,
+            budget: configured_budget(config.cache_memory_bytes),
             eviction: config.cache_eviction,
             ttls: TtlSettings { default_ms: 0, jitter_percent: config.cache_ttl_jitter_percent },
             is_ordered: config.cache_ordered,
             is_multi_master: false,
         };
         SettingsTable {
+            pool_bytes,
             configured: [default, cache].map(Cell::new),
             altered: RefCell::default(),
             built_in: [default, cache].map(Cell::new),
@@ -98,7 +98,7 @@ impl SettingsTable {
         }
     }
 
-    /// Returns the settings of `default` or of a keyspace of the catalog. A dropped one has no memory.
+    /// Returns the settings of `default` or of a keyspace of the catalog.
     #[inline]
     pub(crate) fn of(&self, keyspace: KeyspaceId) -> KeyspaceSettings {
         match keyspace {
@@ -110,6 +110,31 @@ impl SettingsTable {
     #[inline]
     pub(crate) fn built_in(&self, number: u8) -> KeyspaceSettings {
         self.built_in[usize::from(number)].get()
+    }
+
+    /// Returns the memory of all keyspaces together, if it is limited.
+    pub(crate) fn pool_bytes(&self) -> Option<u64> {
+        self.pool_bytes
+    }
+
+    /// Returns the most memory that a keyspace with these settings can get.
+    pub(crate) fn memory_bytes_max(&self, settings: &KeyspaceSettings) -> u64 {
+        settings.budget.or(self.pool_bytes).unwrap_or(MEMORY_BYTES_DEFAULT)
+    }
+
+    /// Returns whether the memory pool is the reason why a keyspace has only `bytes_max`.
+    pub(crate) fn is_limited_by_pool(&self, settings: &KeyspaceSettings, bytes_max: u64) -> bool {
+        self.pool_bytes.is_some() && settings.budget.is_none_or(|budget| bytes_max < budget)
+    }
+
+    /// Gives a store its policy and its budget, which the memory pool may lower. A periodic task evicts any excess.
+    pub(crate) fn apply(&self, settings: &KeyspaceSettings, store: &mut Store) {
+        store.set_eviction(settings.eviction);
+        let bytes = self.memory_bytes_max(settings);
+        let is_left_to_pool = self.pool_bytes.is_some() && settings.budget.is_none();
+        if !is_left_to_pool && bytes != store.memory_bytes_max() {
+            store.resize(bytes);
+        }
     }
 
     /// Returns the settings of a built-in keyspace on which the configuration has no effect.
@@ -146,6 +171,10 @@ impl SettingsTable {
             self.built_in[number].set(self.configured[number].get().with(altered));
         }
     }
+}
+
+fn budget_of(bytes: u64) -> Option<u64> {
+    (bytes != MEMORY_AUTO).then_some(bytes)
 }
 
 /// The name was checked before it entered the catalog.

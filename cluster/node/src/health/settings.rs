@@ -157,7 +157,10 @@ impl SettingsReports {
             ("cluster.mode", mode.to_owned()),
             ("cluster.request_timeout_ms", config.request_timeout.as_millis().to_string()),
             ("cluster.replica_staleness_ms_max", staleness_ms.to_string()),
-            ("keyspaces.default.memory_max", default.memory_bytes_max.to_string()),
+            (
+                "keyspaces.default.memory_max",
+                default.budget.map_or("auto".to_owned(), |bytes| bytes.to_string()),
+            ),
             ("keyspaces.default.ordered", config.default_ordered.to_string()),
             ("keyspaces.default.ttl_jitter_percent", default.ttls.jitter_percent.to_string()),
             ("keyspaces.default.default_ttl", format!("{}ms", default.ttls.default_ms)),

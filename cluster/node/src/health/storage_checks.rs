@@ -108,7 +108,7 @@ impl StorageChecks {
                  bytes of {max} ({}); delete keys, or raise the limit",
                 self.context.config().name,
                 self.context.keyspace_name(keyspace),
-                self.context.budget_setting(keyspace),
+                self.context.budget_setting(keyspace, max),
             );
             Finding::new(ConditionKind::MemoryFull, message).immediate()
         })

@@ -73,7 +73,8 @@ impl Host {
     pub(super) fn report_read(&self, keyspace: &Keyspace, shard: &Serving, slot: u16, key: &[u8]) {
         let store = keyspace.cache().store();
         let may_evict = store.eviction() != Eviction::None
-            && store.memory_bytes_max() / 4 <= store.bytes_used();
+            && (store.memory_bytes_max() / 4 <= store.bytes_used()
+                || keyspace.cache().is_pool_short());
         drop(store);
         if may_evict && shard.has_followers && shard.accepts_writes && self.is_upgraded() {
             self.add_touch(keyspace, keyspace.shard_of(slot), slot, key);

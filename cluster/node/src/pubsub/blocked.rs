@@ -8,6 +8,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use evenkeel_core::consensus::ReplicaId;
+use evenkeel_runtime::memory::scaled;
 use evenkeel_wire::peer::pubsub::waits::{Event, Query, Status, Wait};
 use evenkeel_wire::peer::pubsub::{Frame, Kind, Publication};
 use evenkeel_wire::reply::Reply;
@@ -89,9 +90,10 @@ impl Broker {
         nodes: &[ReplicaId],
     ) -> Result<Place<'a>, String> {
         let size = pop.keys.iter().map(|key| KEY_OVERHEAD + key.len()).sum();
-        if COMMAND_SIZE_MAX < size || TOTAL_SIZE_MAX < self.blocked.size.get() + size {
+        let total_max = scaled(TOTAL_SIZE_MAX);
+        if COMMAND_SIZE_MAX < size || total_max < self.blocked.size.get() + size {
             return Err(format!(
-                "ERR a client can wait for {COMMAND_SIZE_MAX} bytes of keys, and those of a node for {TOTAL_SIZE_MAX}"
+                "ERR a client can wait for {COMMAND_SIZE_MAX} bytes of keys, and those of a node for {total_max}"
             ));
         }
         let subscribed =

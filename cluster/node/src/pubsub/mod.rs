@@ -15,6 +15,7 @@ use evenkeel_core::consensus::ReplicaId;
 use evenkeel_core::planted::PlantedBug;
 use evenkeel_core::probes::Probe;
 use evenkeel_runtime as runtime;
+use evenkeel_runtime::memory::scaled;
 use evenkeel_wire::glob;
 use evenkeel_wire::peer::pubsub::{Change, Frame, Kind, Position, Publication, Subscription};
 use tokio::sync::Notify;
@@ -168,7 +169,7 @@ impl Broker {
         let size: usize = new.clone().map(|name| NAME_OVERHEAD + name.len()).sum();
         // Blocked clients have space of their own.
         let size_max = if self.context.supports(Feature::WaitQueues) {
-            TABLE_SIZE_MAX
+            scaled(TABLE_SIZE_MAX)
         } else {
             SHORT_TABLE_SIZE_MAX << u8::from(kind == Kind::Elements)
         };

@@ -5,6 +5,7 @@ use evenkeel_core::paxos::timing::Limits;
 use evenkeel_core::probes::Probe;
 use evenkeel_core::raft::Terms;
 use evenkeel_core::replica::{Algorithm, Effects, Replica};
+use evenkeel_runtime::memory::scaled;
 
 use crate::context::{DEFAULT_ID, NodeContext, keyspace_of, now};
 use crate::diagnostics::buggify::{BuggifyPoint, buggify};
@@ -15,7 +16,7 @@ use crate::diagnostics::bugs::{Bug, planted};
 pub(crate) const RETAINED_BYTES_MAX: u64 = 512 * 1024;
 
 /// Maximum size of the applied entries that all shards of `default` together keep in memory.
-const RETAINED_BYTES_TOTAL_MAX: u64 = 32 * 1024 * 1024;
+const RETAINED_BYTES_TOTAL_MAX: usize = 32 * 1024 * 1024;
 
 /// The share of a shard in the catalog, which may have thousands.
 const RETAINED_BYTES_CATALOG_MAX: u64 = 64 * 1024;
@@ -31,7 +32,9 @@ pub(crate) fn build_core(
 ) -> Replica {
     let config = context.config();
     let share = match keyspace_of(number) {
-        DEFAULT_ID => RETAINED_BYTES_TOTAL_MAX / u64::from(config.cluster.shard_count),
+        DEFAULT_ID => {
+            scaled(RETAINED_BYTES_TOTAL_MAX) as u64 / u64::from(config.cluster.shard_count)
+        }
         _ => RETAINED_BYTES_CATALOG_MAX,
     };
     let retained_count_max = match config.retained_max {

@@ -65,6 +65,7 @@ impl Node {
             self.leader_reports.tick();
             self.report_gossip.tick();
             self.storage.share_range_budgets();
+            self.memory_pool.tick();
             has_more = self.shrink_stores().await | self.expire(&mut cursor).await;
             if !self.context.is_stopping() {
                 self.paxos_keyspaces.reconcile();
@@ -97,7 +98,7 @@ impl Node {
             let has_more = self.cache.store_mut().shrink_step()
                 || self.memory_keyspaces.shrink_step()
                 || self.storage.stores().shrink_step();
-            if !has_more {
+            if !(self.memory_pool.shrink_step() || has_more) {
                 return false;
             }
             runtime::sleep(BATCH_PAUSE).await;

@@ -76,7 +76,7 @@ impl Node {
             running.get(number).into_iter().for_each(|state| group.commit_only(state.applied));
         }
         let security = Security::new(Default::default());
-        let node = assemble(config, startup_state, store, &security, NodeProfile::default());
+        let node = assemble(config, startup_state, store, &security, NodeProfile::default(), None);
         node.loader.load_all_before_start().await;
         let state = node.durable_state();
         let engine = Rc::clone(&node.groups).run_engine();

@@ -163,10 +163,24 @@ impl Node {
         queues
     }
 
+    /// Returns by how many bytes the stores exceed the memory pool, if one of them can still evict.
+    #[doc(hidden)]
+    pub fn memory_pool_excess(&self) -> Option<u64> {
+        self.memory_pool.avoidable_excess()
+    }
+
     /// Returns the memory usage of each built-in keyspace, indexed by keyspace number.
     pub fn memory(&self) -> [Memory; 2] {
+        // The pool lowers a limit at any time, and eviction follows.
+        let has_pool = self.context.settings().pool_bytes().is_some();
         [self.storage.store(), self.cache.store()].map(|store| {
-            let max = if store.has_keys_only() { u64::MAX } else { store.memory_bytes_max() };
+            let max = if store.has_keys_only() {
+                u64::MAX
+            } else if has_pool {
+                store.enforced_bytes_max()
+            } else {
+                store.memory_bytes_max()
+            };
             Memory { used: store.bytes_used(), max, allocated: store.allocated_bytes() }
         })
     }

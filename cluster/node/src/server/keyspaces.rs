@@ -15,7 +15,7 @@ use crate::api::{
     SnapshotBegun,
 };
 use crate::command::unknown_keyspace_error;
-use crate::context::{KeyspaceSettings, Shards};
+use crate::context::{KeyspaceSettings, SettingsTable, Shards};
 use crate::diagnostics::counters::quantiles;
 use crate::placement::Route;
 use crate::server::Node;
@@ -72,7 +72,7 @@ impl Node {
         let settings = self.context.settings();
         let built_in = |number, mode, status| KeyspaceInfo {
             altered: settings.altered(number),
-            ..describe(number, mode, status, settings.built_in(number))
+            ..describe(settings, number, mode, status, settings.built_in(number))
         };
         let default = KeyspaceInfo {
             replicas: VOTER_COUNT_WANTED as u8,
@@ -98,7 +98,7 @@ impl Node {
         self.admin.change_keyspace(&change).await
     }
 
-    /// Gives `shared` its declared settings if it still has those with which a cluster starts. If a fixed
+    /// At the first start of an initial member, gives an unaltered `shared` its declared settings. If a fixed
     /// setting differs and it has no keys, drops it, so that the caller can create it.
     ///
     /// # Errors
@@ -233,7 +233,13 @@ impl Node {
             partitioner: (entry.mode != Mode::Local).then_some(entry.partitioner),
             split_size: (entry.partitioner == Partitioner::Range).then_some(entry.split_size),
             shards,
-            ..describe(entry.number, entry.mode, status, KeyspaceSettings::of(entry))
+            ..describe(
+                self.context.settings(),
+                entry.number,
+                entry.mode,
+                status,
+                KeyspaceSettings::of(entry),
+            )
         }
     }
 
@@ -283,18 +289,21 @@ impl Node {
 }
 
 fn describe(
+    table: &SettingsTable,
     number: u8,
     mode: Mode,
     mut status: KeyspaceStatus,
     settings: KeyspaceSettings,
 ) -> KeyspaceInfo {
     // The store may not be open yet, or may not have the latest settings.
-    status.bytes_max = settings.memory_bytes_max;
+    status.bytes_max = table.memory_bytes_max(&settings);
     status.eviction = settings.eviction.name();
     KeyspaceInfo {
         default_ttl_ms: settings.ttls.default_ms,
         ttl_jitter_percent: settings.ttls.jitter_percent,
         is_ordered: settings.is_ordered,
+        has_budget: settings.budget.is_some(),
+        pool_bytes: table.pool_bytes(),
         ..KeyspaceInfo::new(number, mode, status)
     }
 }

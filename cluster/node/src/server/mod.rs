@@ -16,6 +16,7 @@ use crate::context::NodeContext;
 use crate::gossip::Gossip;
 use crate::health::{Health, LeaderReports, PeerHealth, ReportGossip, SettingsReports, Summaries};
 use crate::maintenance::{Checkpointer, Compactor, Scrubber};
+use crate::memory_pool::MemoryPool;
 use crate::multi_master::MultiMaster;
 use crate::placement::{KnownMembers, Placement};
 use crate::primary_replica::PrimaryReplica;
@@ -69,6 +70,7 @@ pub struct Node {
     pub(crate) context: Rc<NodeContext>,
     pub(crate) storage: Rc<Storage>,
     pub(crate) quota: Rc<Quota>,
+    memory_pool: Rc<MemoryPool>,
     pub(crate) spill: Rc<KeySpill>,
     pub(crate) peers: Rc<Peers>,
     pub(crate) forwarder: Rc<Forwarder>,

@@ -89,9 +89,10 @@ impl Node {
         let listener_state = Rc::new(ListenerState::new(me, security.clone()));
         drop(runtime::spawn(run_listener(Rc::clone(&listener_state), listener)));
 
+        let pool_bytes = options.memory_pool_bytes.filter(|_| config.default_memory_bytes == 0);
         let mut store = new_store(
             Shards::of_default(config.cluster.shard_count),
-            config.default_memory_bytes,
+            pool_bytes.unwrap_or(config.default_memory_bytes),
             config.default_eviction,
         );
         if config.default_ordered {
@@ -110,7 +111,14 @@ impl Node {
             recover(&config, disk, &mut store).await?
         };
         let damaged = std::mem::take(&mut startup_state.damaged);
-        let node = assemble(config, startup_state, store, &security, options.profile);
+        let node = assemble(
+            config,
+            startup_state,
+            store,
+            &security,
+            options.profile,
+            options.memory_pool_bytes,
+        );
         node.context.set_pipeline_ordering(options.pipeline_ordering);
         for (number, ms) in (0..).zip(options.default_ttls_ms) {
             node.context.settings().configure(number, |settings| settings.ttls.default_ms = ms);
@@ -125,6 +133,7 @@ impl Node {
         if let Some(cache_disk) = options.cache_disk {
             node.cache.open_disk_tier(cache_disk).await.map_err(NodeError::CacheDisk)?;
         }
+        node.memory_pool.tick();
         listener_state.set_phase(Phase::Running(Rc::clone(&node)));
         if node.context.config().engine.serve_with_holes {
             node.spawn_background_tasks(Vec::new());

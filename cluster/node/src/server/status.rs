@@ -346,12 +346,10 @@ impl Node {
     }
 
     /// Sets the memory budget of a built-in keyspace, in bytes. A periodic task evicts the excess.
-    /// A budget in the placement map takes precedence, and all other keyspaces have one.
+    /// A budget in the placement map takes precedence.
     pub fn set_memory_budget(&self, keyspace: u8, bytes: u64) {
         if matches!(keyspace, KEYSPACE_DEFAULT | KEYSPACE_CACHE) {
-            self.context
-                .settings()
-                .configure(keyspace, |settings| settings.memory_bytes_max = bytes);
+            self.context.settings().configure(keyspace, |settings| settings.budget = Some(bytes));
             self.storage.apply_settings();
             self.cache.apply_settings();
         }

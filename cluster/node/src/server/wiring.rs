@@ -18,6 +18,7 @@ use crate::health::{
     StorageChecks, Summaries,
 };
 use crate::maintenance::{Checkpointer, Compactor, Scrubber};
+use crate::memory_pool::MemoryPool;
 use crate::multi_master::MultiMaster;
 use crate::placement::{KnownMembers, Placement};
 use crate::primary_replica::PrimaryReplica;
@@ -42,6 +43,7 @@ pub(super) fn assemble(
     store: Store,
     security: &Security,
     profile: NodeProfile,
+    pool_bytes: Option<u64>,
 ) -> Rc<Node> {
     let StartupState {
         engine,
@@ -55,7 +57,7 @@ pub(super) fn assemble(
         page_segments,
         ..
     } = startup_state;
-    let context = NodeContext::new(config, replica);
+    let context = NodeContext::new(config, replica, pool_bytes);
     let shards = recovered.keys().copied().filter(|number| *number != PLACEMENT_GROUP);
     let loading = Loading::new(shards.collect());
     let storage = Storage::new(&context, engine, store, loading);
@@ -77,6 +79,8 @@ pub(super) fn assemble(
     let feed = ChangeFeed::new(&broker);
     let cache = LocalCache::new(&context, &feed);
     let memory_keyspaces = MemoryKeyspaces::new(&context, &placement, &feed, &cache);
+    let memory_pool = MemoryPool::new(&context, &storage, &memory_keyspaces);
+    memory_pool.divide_evenly();
     let groups = restore_groups(&context, &storage, &placement, &mut recovered);
     let forwarder = Forwarder::new(&peers);
     let groups = Groups::new(
@@ -206,6 +210,7 @@ pub(super) fn assemble(
         context,
         storage,
         quota,
+        memory_pool,
         spill,
         peers,
         forwarder,

@@ -25,6 +25,7 @@ use std::time::Duration;
 use evenkeel_core::consensus::LogIndex;
 use evenkeel_engine::{Pin, limits};
 use evenkeel_runtime as runtime;
+use evenkeel_runtime::memory::scaled;
 use evenkeel_wire::backup::{BODY_SIZE_MAX, ENTRY_OVERHEAD, Entry, PART_SIZE, PartBuilder};
 use evenkeel_wire::error::{ErrorKind, RequestError};
 use evenkeel_wire::reply::Reply;
@@ -180,7 +181,7 @@ impl Backups {
             true => None,
             false => Some(self.storage.engine_mut().pin()),
         };
-        let view = group.open_view(self.context.slots_of(number), COPY_ON_WRITE_BYTES_MAX);
+        let view = group.open_view(self.context.slots_of(number), scaled(COPY_ON_WRITE_BYTES_MAX));
         let taken_ms = group.time_ms();
         let backup = Rc::new(Backup {
             group: group.number(),
@@ -242,7 +243,7 @@ impl Backups {
                 IDLE_TIMEOUT.as_micros() as u64 <= idle_us && !planted(Bug::BackupHeldForEver);
             if is_idle
                 || all.iter().any(|it| it.view.is_invalidated())
-                || BACKUP_COUNT_MAX * COPY_ON_WRITE_BYTES_MAX < copied
+                || BACKUP_COUNT_MAX * scaled(COPY_ON_WRITE_BYTES_MAX) < copied
                 || self.quota.is_pressed_by_pins()
                 || self.context.is_closing()
             {

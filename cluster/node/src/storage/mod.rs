@@ -193,7 +193,7 @@ impl Storage {
         for id in self.stores.ids() {
             let settings = self.context.settings().of(id.keyspace);
             match id.range {
-                None => settings.apply_to(&mut self.stores.get_mut(id)),
+                None => self.context.settings().apply(&settings, &mut self.stores.get_mut(id)),
                 // `share_range_budgets` divides the budget.
                 Some(_) => self.stores.get_mut(id).set_eviction(settings.eviction),
             }

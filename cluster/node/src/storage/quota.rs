@@ -25,6 +25,11 @@ use crate::task::WriteClass;
 /// Keys may always use this many bytes of memory, however small the keyspace's budget is.
 const KEYS_BYTES_MIN: u64 = 16 * 1024 * 1024;
 
+/// With a memory pool, that is one part in this many of it, so that all databases together exceed it by little.
+const POOL_PARTS: u64 = 128;
+/// A store spills no keys while they take half of this.
+const POOLED_KEYS_BYTES_MIN: u64 = 2 * 1024 * 1024;
+
 /// Pops get no further grant once the log may exceed its limit by this many segments.
 const POP_GRANT_SEGMENTS_MAX: u64 = 2;
 
@@ -139,7 +144,7 @@ impl Quota {
     pub(crate) fn is_nearly_full(&self, keyspace: KeyspaceId) -> bool {
         let (used, max) = self.storage.memory_use(keyspace);
         // Values fill the rest of a budget, so only an excess shows that the keys need all of it.
-        max.max(KEYS_BYTES_MIN) < used || self.is_low_on_space()
+        self.keys_bytes_max(max) < used || self.is_low_on_space()
     }
 
     /// Checks whether a write may be proposed now, and returns `None` if so.
@@ -271,6 +276,15 @@ impl Quota {
         status.memory_refusals = self.memory_refusals.get();
     }
 
+    /// Returns how much the keys of a keyspace with this budget may use.
+    fn keys_bytes_max(&self, budget: u64) -> u64 {
+        let least = match self.context.settings().pool_bytes() {
+            Some(pool) => (pool / POOL_PARTS).clamp(POOLED_KEYS_BYTES_MIN, KEYS_BYTES_MIN),
+            None => KEYS_BYTES_MIN,
+        };
+        budget.max(least)
+    }
+
     fn has_space_for(&self, class: WriteClass) -> bool {
         let segment = self.storage.engine().segment_size();
         let for_deletes = compaction::HEADROOM_DELETE_SEGMENTS * segment;
@@ -327,7 +341,7 @@ impl Quota {
     /// run out of memory together, and again after a restart.
     fn memory_full_error(&self, keyspace: KeyspaceId) -> Option<Reply> {
         let (used, max) = self.storage.memory_use(keyspace);
-        if used <= max.max(KEYS_BYTES_MIN) {
+        if used <= self.keys_bytes_max(max) {
             return None;
         }
         count(&self.memory_refusals);
@@ -338,7 +352,7 @@ impl Quota {
              the limit, or delete keys",
             self.context.keyspace_name(keyspace),
             self.context.config().name,
-            self.context.budget_setting(keyspace),
+            self.context.budget_setting(keyspace, max),
         )))
     }
 }

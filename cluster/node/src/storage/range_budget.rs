@@ -13,14 +13,10 @@ impl Storage {
     /// need beyond its share is taken from the values of the others.
     pub(crate) fn share_range_budgets(&self) {
         for ranges in self.context.keyspaces().into_iter().filter(|it| it.are_ranges()) {
+            let Some(budget) = self.budget_of_ranges(ranges.keyspace) else { continue };
             let stores = || ranges.by_store().map(|it| self.stores.get_mut(it.store()));
             let excess = stores().map(|it| it.bytes_used().saturating_sub(it.enforced_bytes_max()));
-            let budget = self
-                .context
-                .settings()
-                .of(ranges.keyspace)
-                .memory_bytes_max
-                .saturating_sub(excess.sum());
+            let budget = budget.saturating_sub(excess.sum());
             let even = budget / EVEN_DIVISOR;
             let weight = |store: &Store| u128::from(store.ordered_data_bytes()) + 1;
             let total: u128 = stores().map(|it| weight(&it)).sum();
@@ -41,10 +37,21 @@ impl Storage {
             return (store.bytes_used(), store.enforced_bytes_max());
         }
         let stores = shards.by_store().map(|it| self.stores.get(it.store()));
+        let Some(budget) = self.budget_of_ranges(keyspace) else {
+            let uses = stores.map(|it| (it.bytes_used(), it.enforced_bytes_max()));
+            return uses.max_by_key(|(used, max)| (max < used, *used)).unwrap_or_default();
+        };
         let full = stores.filter(|it| it.enforced_bytes_max() < it.bytes_used());
-        (
-            full.map(|it| it.bytes_used()).sum(),
-            self.context.settings().of(keyspace).memory_bytes_max,
-        )
+        (full.map(|it| it.bytes_used()).sum(), budget)
+    }
+
+    /// Returns `None` if the memory pool treats each range like a keyspace.
+    pub(crate) fn budget_of_ranges(&self, keyspace: KeyspaceId) -> Option<u64> {
+        let table = self.context.settings();
+        let settings = table.of(keyspace);
+        match table.pool_bytes() {
+            Some(pool) => settings.budget.filter(|budget| *budget < pool),
+            None => Some(table.memory_bytes_max(&settings)),
+        }
     }
 }

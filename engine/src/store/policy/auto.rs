@@ -101,11 +101,10 @@ impl Auto {
         self.drop_overgrown();
     }
 
-    /// Drops the shadow caches, so that `decide` recreates them for the current budget. Returns
-    /// whether there were any.
-    pub(super) fn drop_shadows(&mut self) -> bool {
+    /// Drops the shadow caches, so that `decide` recreates them for the current budget.
+    pub(super) fn drop_shadows(&mut self) {
         self.sample_bits = 0; // A much smaller cache may have no key in the old sample.
-        !std::mem::take(&mut self.shadows).is_empty()
+        self.shadows = Vec::new();
     }
 
     /// Rehashes a sampled key to spread its zero bits, because tables and fingerprints use both

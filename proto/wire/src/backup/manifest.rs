@@ -49,7 +49,7 @@ pub struct Keyspace {
     pub replicas: u8,
     /// The number of shards, or 0 if the mode has none.
     pub shards: u16,
-    /// The memory budget on each node, in bytes.
+    /// The memory budget on each node, in bytes, or 0 if the keyspace shares the node's memory.
     pub memory_bytes_max: u64,
     /// The eviction policy, followed by `+NAME=VALUE` for each further option.
     pub eviction: String,

@@ -19,11 +19,18 @@ pub(crate) enum Setting {
     ClientsTimes,
     /// Until healing, their clients close a connection after this many milliseconds without a reply.
     PatienceMs,
+    /// All keyspaces of a node share this much memory.
+    MemoryPoolKib,
 }
 
 impl Setting {
-    const ALL: [Setting; 4] =
-        [Setting::Voters, Setting::ClusterVersion, Setting::ClientsTimes, Setting::PatienceMs];
+    const ALL: [Setting; 5] = [
+        Setting::Voters,
+        Setting::ClusterVersion,
+        Setting::ClientsTimes,
+        Setting::PatienceMs,
+        Setting::MemoryPoolKib,
+    ];
 
     pub(crate) fn name(self) -> &'static str {
         match self {
@@ -31,6 +38,7 @@ impl Setting {
             Setting::ClusterVersion => "cluster_version",
             Setting::ClientsTimes => "clients_times",
             Setting::PatienceMs => "patience_ms",
+            Setting::MemoryPoolKib => "memory_pool_kib",
         }
     }
 
@@ -40,6 +48,7 @@ impl Setting {
             Setting::ClusterVersion => VERSION_FIRST.into()..=VERSION_SUPPORTED.into(),
             Setting::ClientsTimes => 1..=16,
             Setting::PatienceMs => 1..=60_000,
+            Setting::MemoryPoolKib => 16..=1 << 20,
         }
     }
 

@@ -185,6 +185,11 @@ fn draw_settings(plan: &mut Plan, subject: &Subject, needs: &[Need], random: &mu
     if random.below(5) == 0 {
         knobs.set(Setting::PatienceMs, 40 + 8 * knobs.round_trip().as_millis() as u64);
     }
+    // The checkers of a cache expect it to evict only at its own budget.
+    let mut pool = Random::new(plan.seed, "memory pool");
+    if subject.is_durable() && !knobs.cache_disk && pool.below(4) == 0 {
+        knobs.set(Setting::MemoryPoolKib, *pool.pick(&[128, 512]));
+    }
 }
 
 /// One kind of fault that recurs through a run.

@@ -97,11 +97,10 @@ impl Declared {
     }
 
     /// Returns the total memory budget on one node, in bytes.
-    pub(crate) fn memory_bytes(&self) -> u64 {
+    pub(crate) fn memory_bytes(&self, has_limit: bool) -> u64 {
+        let default = if has_limit { 0 } else { MEMORY_BYTES_DEFAULT };
         let budgets = self.0.values().map(|settings| settings.alterable.memory_max);
-        budgets
-            .map(|size| size.map_or(MEMORY_BYTES_DEFAULT, |it| it.0))
-            .fold(0, u64::saturating_add)
+        budgets.map(|size| size.map_or(default, |it| it.0)).fold(0, u64::saturating_add)
     }
 
     /// Returns the sections that differ between two configurations.

@@ -6,8 +6,7 @@
 #   in the environment                   EVENKEEL_LOG_LEVEL=debug
 #   on the command line                  evenkeel serve --set log.level=debug
 # A size can have a unit (512 MiB, 1.5Gi, 512mb), and so can a duration (500ms, 5s, 24h).
-# The memory budgets of the keyspaces and the clients can also be a share, such as 40%, of the
-# machine's memory or the cgroup's limit.
+# An amount of memory can also be a share, such as 40%, of the machine's memory or the cgroup's limit.
 
 node:
   # Name of this node, at most 64 bytes. Must appear in cluster.nodes unless that list is empty or
@@ -25,6 +24,9 @@ node:
   machine: null
   # This node's share of the replicas is in proportion to its weight, 1 to 1000.
   weight: 1
+  # Memory limit of the whole process, at least 128 MiB. The keyspaces share what remains after the
+  # buffers. With null, only the budgets of the keyspaces limit it: see docs/scaling.md#memory.
+  memory_max: null
   # After a stop signal, report that the node is not ready and keep serving for this long, up to 10
   # minutes. Set it to the time that your load balancer needs to notice.
   shutdown_delay_ms: 0
@@ -106,8 +108,9 @@ keyspaces:
   # SELECT 0: replicated and strongly consistent. A write is acknowledged once it is on the disks
   # of a majority of its replicas.
   default:
-    # Memory budget for keys and values. Values that do not fit are read from disk.
-    memory_max: 256 MiB
+    # Memory budget for keys and values. Values that do not fit are read from disk. auto means a
+    # part of node.memory_max that follows demand, or 256 MiB without that limit.
+    memory_max: auto
     # Policy for evicting values from memory: fifo, lru, lfu, s3-fifo, auto (use the policy with the
     # best hit ratio) or none (when memory is full, new values are kept only on disk).
     eviction: s3-fifo
@@ -122,8 +125,8 @@ keyspaces:
     ordered: false
   # SELECT 1: local to each node and not replicated. Held in memory, with an optional disk tier.
   cache:
-    # Memory budget for keys and values.
-    memory_max: 256 MiB
+    # Memory budget for keys and values; see keyspaces.default.memory_max.
+    memory_max: auto
     # Eviction policy: fifo, lru, lfu, s3-fifo, auto (use the policy with the best hit ratio) or
     # none (reject writes when memory is full).
     eviction: s3-fifo
@@ -141,7 +144,7 @@ keyspaces:
   # Any other name declares a keyspace. At startup the node creates it if the cluster lacks it, and
   # logs a warning if it exists with other settings. The keys are the options of `evenkeel keyspace
   # create`. Only `replication` is required, and no environment variable sets them.
-  # The distributed cache `shared` takes its settings from here until it has been altered:
+  # The distributed cache `shared` takes its settings from here at a cluster's first start:
   # shared:
   #   memory_max: 2 GiB
   # sessions:
@@ -179,7 +182,8 @@ limits:
   output_max: 256 MiB
   # Maximum memory for the buffers of all clients together: input, transactions and replies. At the
   # limit, large commands wait and stalled clients are disconnected. Must be at least 64 MiB.
-  client_memory_max: 256 MiB
+  # auto means a tenth of node.memory_max, up to 256 MiB.
+  client_memory_max: auto
   # Disconnect a client that sends nothing for this long. 0 disables the timeout.
   idle_ms_max: 0
 

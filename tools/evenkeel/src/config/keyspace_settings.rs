@@ -14,8 +14,8 @@ use evenkeel_node::api::{
 };
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::config::eviction_policy;
 use crate::config::value::{self, Lenient};
+use crate::config::{eviction_policy, memory};
 use crate::input::{self, ByteSize, MILLISECONDS};
 
 /// The names of the settings in the configuration file.
@@ -77,7 +77,8 @@ pub(crate) struct Alterable {
     /// multi-master, and 2 for primary-replica.
     #[arg(long, value_name = "N", value_parser = replicas)]
     pub replicas: Option<u8>,
-    /// Memory budget on each node, such as 1GiB. A new keyspace has 256 MiB.
+    /// Memory budget on each node, such as 1GiB, or auto to share `node.memory_max`. A new keyspace has
+    /// auto, or 256 MiB without that limit.
     #[arg(long, value_name = "SIZE", value_parser = memory_max)]
     pub memory_max: Option<ByteSize>,
     /// Eviction policy: fifo, lru, lfu, s3-fifo, auto or none. A new keyspace has s3-fifo.
@@ -144,7 +145,7 @@ impl Settings {
             alterable: Alterable {
                 split_size: keyspace.split_size.map(ByteSize),
                 replicas: has_shards.then_some(keyspace.replicas),
-                memory_max: Some(ByteSize(keyspace.status.bytes_max)),
+                memory_max: Some(ByteSize(keyspace.own_budget())),
                 default_ttl: Some(Ttl(keyspace.default_ttl_ms)),
                 eviction: Some(keyspace.status.eviction.to_owned()),
                 ttl_jitter_percent: Some(keyspace.ttl_jitter_percent),
@@ -189,7 +190,7 @@ impl Settings {
             text(self.number),
             text(replicas),
             text(self.shards),
-            text(memory_max),
+            memory_max.map(memory::text),
             self.alterable.eviction.clone(),
             text(default_ttl),
             text(acks.map(Acks::name)),
@@ -317,6 +318,9 @@ fn split_size(text: &str) -> Result<ByteSize, String> {
 }
 
 fn memory_max(text: &str) -> Result<ByteSize, String> {
+    if text.trim().eq_ignore_ascii_case("auto") {
+        return Ok(memory::AUTO);
+    }
     size_from(text, MEMORY_BYTES_MIN)
 }
 

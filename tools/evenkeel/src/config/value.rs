@@ -186,6 +186,30 @@ pub(super) fn memory_size<'de, D: Deserializer<'de>>(value: D) -> Result<ByteSiz
     }
 }
 
+pub(super) fn optional_memory_size<'de, D: Deserializer<'de>>(
+    value: D,
+) -> Result<Option<ByteSize>, D::Error> {
+    Option::<String>::deserialize(value)?
+        .map(|text| memory_size(text.into_deserializer()))
+        .transpose()
+}
+
+/// Like `memory_size`, or `auto`.
+pub(super) fn budget<'de, D: Deserializer<'de>>(value: D) -> Result<ByteSize, D::Error> {
+    let text = scalar(value)?;
+    if text.trim().eq_ignore_ascii_case("auto") {
+        return Ok(super::memory::AUTO);
+    }
+    memory_size(text.into_deserializer())
+}
+
+pub(super) fn write_budget<S: Serializer>(
+    size: &ByteSize,
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
+    serializer.serialize_str(&super::memory::text(*size))
+}
+
 pub(super) fn milliseconds<'de, D: Deserializer<'de>>(value: D) -> Result<u64, D::Error> {
     duration(value, input::MILLISECONDS)
 }

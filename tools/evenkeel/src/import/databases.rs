@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use evenkeel_core::placement::catalog::{Mode, VERSION_BULK_WORK};
+use evenkeel_core::placement::catalog::{MEMORY_AUTO, Mode, VERSION_BULK_WORK};
 use evenkeel_engine::limits::VALUE_SIZE_MAX;
 use evenkeel_node::api::redis_port::{DATABASE_COUNT, database_name};
 use evenkeel_node::api::{KEYSPACE_CACHE, KEYSPACE_DEFAULT, KEYSPACE_NAMES};
@@ -98,6 +98,7 @@ impl Targets {
         match keyspace.mode().parse() {
             Ok(Mode::MultiMaster) => Some((0, "a multi-master keyspace holds only strings")),
             Ok(Mode::Paxos | Mode::Raft) if !keyspace.replication.contains("+range") => None,
+            Ok(Mode::PrimaryReplica) if keyspace.memory_bytes_max == MEMORY_AUTO => None,
             Ok(Mode::PrimaryReplica) if !self.is_old => Some((
                 keyspace.memory_bytes_max as usize,
                 "the collection is larger than the keyspace's memory budget",

@@ -16,13 +16,7 @@ const INTERVAL: Duration = Duration::from_millis(500);
 /// Delay after a refused admission, such as one beyond the limit on members.
 const REFUSAL_PAUSE: Duration = Duration::from_secs(5);
 
-/// Returns whether the node joins by itself and has no data yet. Call it before the node starts.
-pub(super) fn is_new_node(config: &Config) -> bool {
-    config.cluster.auto_join
-        && crate::inspect::identity(&config.node.dir).is_ok_and(|it| it.is_none())
-}
-
-/// Runs for as long as the node does. `was_empty` is the result of `is_new_node`.
+/// Runs for as long as the node does. `was_empty` says that it has started without data.
 pub(super) async fn run(config: &Config, node: &Rc<Node>, was_empty: bool) -> Infallible {
     if !config.cluster.auto_join {
         return std::future::pending().await;

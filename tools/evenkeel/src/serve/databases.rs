@@ -10,7 +10,6 @@ use evenkeel_runtime::{clock, sleep};
 use tracing::{info, warn};
 
 use crate::config::Config;
-use crate::progress::mib;
 
 /// A node waits this long for each member that is listed before it, so that few plan the same change.
 const TURN: Duration = Duration::from_millis(500);
@@ -50,10 +49,6 @@ async fn try_create(node: &Node, config: &Config) -> Result<(), String> {
     let first = node.keyspaces().into_iter().find(|keyspace| keyspace.name == *name);
     let first = first.ok_or_else(|| missing(name))?;
     node.create_databases(&first).await.map_err(|error| error.to_string())?;
-    info!(
-        "databases 1 to 15 are the keyspaces `{name}-1` to `{name}-15`; unless it was created with \
-         other settings, each keeps its keys within {} of memory",
-        mib(first.status.bytes_max)
-    );
+    info!("databases 1 to 15 are the keyspaces `{name}-1` to `{name}-15`");
     Ok(())
 }

@@ -1,7 +1,7 @@
 //! Background work of a running node: creates the declared keyspaces, and warns when the budgets of
 //! all keyspaces exceed the memory.
 //!
-//! **Invariant.** No existing keyspace but an unaltered `shared` is altered or dropped, so nodes with
+//! **Invariant.** No existing keyspace but the `shared` of a new cluster is altered or dropped, so nodes with
 //! different files cannot undo each other's changes.
 
 use std::collections::BTreeMap;
@@ -11,13 +11,14 @@ use std::time::Duration;
 
 use evenkeel_engine::store::Eviction;
 use evenkeel_node::api::keyspace_limits::NUMBER_MIN;
-use evenkeel_node::api::{KeyspaceChange, KeyspaceInfo, SHARED_NAME};
+use evenkeel_node::api::{KeyspaceChange, KeyspaceInfo, Mode, SHARED_NAME};
 use evenkeel_node::node::Node;
 use evenkeel_runtime::sleep;
 use evenkeel_wire::error::ErrorKind;
 use tracing::{info, warn};
 
 use crate::config::keyspace_settings::{Alterable, Settings};
+use crate::config::memory::AUTO;
 use crate::config::{Config, Declared};
 use crate::memory;
 
@@ -55,9 +56,16 @@ pub(super) fn warn_of_altered(node: &Node, config: &Config) {
 }
 
 /// Gives the `shared` of a new cluster its declared settings, or drops it so that it is created with them.
-pub(super) async fn declare_shared(node: &Rc<Node>, declared: &Declared) {
-    let Some(settings) = declared.0.get(SHARED_NAME) else { return };
-    let mode = settings.replication.expect("a valid configuration has the mode");
+/// With a memory limit, it has no budget unless one is declared.
+pub(super) async fn declare_shared(node: &Rc<Node>, config: &Config) {
+    let mut settings = config.keyspaces.declared.0.get(SHARED_NAME).cloned().unwrap_or_default();
+    if config.node.memory_max.is_some() {
+        settings.alterable.memory_max.get_or_insert(AUTO);
+    }
+    if settings == Settings::default() {
+        return;
+    }
+    let mode = settings.replication.unwrap_or(Mode::PrimaryReplica);
     while let Err(error) = node.declare_shared(mode, &settings.options()).await {
         if error.kind() == ErrorKind::Rejected {
             return warn!("cannot apply `keyspaces.{SHARED_NAME}`: {error}");
@@ -132,10 +140,11 @@ fn free_number(existing: &[KeyspaceInfo], declared: &Declared) -> Option<u8> {
 /// for itself, because a keyspace can be created through any node, and their memory may differ.
 pub(super) async fn watch_budgets(node: &Node, config: &Config) -> Infallible {
     // The checks before the start covered this total.
-    let mut checked = config.keyspaces.declared.memory_bytes();
+    let mut checked = config.keyspaces.declared.memory_bytes(config.node.memory_max.is_some());
     loop {
         let others = node.keyspaces().into_iter().filter(|keyspace| keyspace.id.is_some());
-        let total = KeyspaceInfo::total_budget(&Vec::from_iter(others));
+        let used = others.filter(|keyspace| !keyspace.is_unused_database());
+        let total = used.map(|keyspace| keyspace.own_budget()).fold(0, u64::saturating_add);
         if std::mem::replace(&mut checked, total) != total
             && let Some(warning) = memory::shortage(config, total, 1)
         {

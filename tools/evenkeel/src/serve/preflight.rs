@@ -62,7 +62,8 @@ pub(super) fn warnings(config: &Config) -> Vec<String> {
         )
     });
     let declared = &config.keyspaces.declared;
-    let memory = memory::shortage(config, declared.memory_bytes(), 1);
+    let memory =
+        memory::shortage(config, declared.memory_bytes(config.node.memory_max.is_some()), 1);
     let all =
         [Environment::warning(), descriptors::shortage(config), memory, tilde, exposure(config)];
     all.into_iter()

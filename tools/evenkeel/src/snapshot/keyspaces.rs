@@ -2,9 +2,9 @@
 
 use evenkeel_client::ClientError;
 use evenkeel_client::snapshot::{SnapshotClient, is_retryable};
-use evenkeel_core::placement::catalog::{Mode, NUMBER_MIN, Partitioner};
+use evenkeel_core::placement::catalog::{MEMORY_AUTO, Mode, NUMBER_MIN, Partitioner};
 pub(crate) use evenkeel_gateway::backup::{DEFAULT_NAME, manifest};
-use evenkeel_node::api::initial_shared;
+use evenkeel_node::api::is_initial_shared;
 use evenkeel_node::api::redis_port::is_database;
 use evenkeel_wire::backup::Keyspace;
 
@@ -62,11 +62,14 @@ pub(super) async fn check_target(
 pub(super) fn is_unsuitable_database(found: &Keyspace, wanted: &[Keyspace]) -> bool {
     let differs = |wanted: &Keyspace| {
         let Keyspace { number, replicas, .. } = *found;
-        let memory_bytes_max = wanted.memory_bytes_max.max(found.memory_bytes_max);
+        let memory_bytes_max = match wanted.memory_bytes_max {
+            MEMORY_AUTO => MEMORY_AUTO,
+            bytes => bytes.max(found.memory_bytes_max),
+        };
         settings(found)
             != settings(&Keyspace { number, replicas, memory_bytes_max, ..wanted.clone() })
     };
-    if *found == initial_shared() {
+    if is_initial_shared(found) {
         return named(wanted, &found.name).is_some_and(|wanted| {
             wanted.shards != found.shards || wanted.replication != found.replication
         });
@@ -116,7 +119,7 @@ pub(super) async fn create_missing(
                     )));
                 }
             }
-            Some(found) if may_alter && *found == initial_shared() => {
+            Some(found) if may_alter && is_initial_shared(found) => {
                 let Keyspace { number, shards, replication, .. } = found.clone();
                 let altered = Keyspace { number, shards, replication, ..keyspace.clone() };
                 if keyspace.mode() == found.mode() && altered != *found {

@@ -37,6 +37,9 @@ struct Manifest {
     /// Omitted if false. A release without `--secure` refuses the directory if it is present.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     secure: bool,
+    /// Whether `up` sets `node.memory_max`. Omitted if false.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    limits_memory: bool,
 }
 
 impl Manifest {
@@ -73,8 +76,14 @@ impl ClusterDir {
                 Failure::new(Exit::Usage, message).hint("Choose another directory with --dir.")
             );
         }
-        let manifest =
-            Manifest { format: FORMAT, cluster: new_cluster, nodes, port, secure: false };
+        let manifest = Manifest {
+            format: FORMAT,
+            cluster: new_cluster,
+            nodes,
+            port,
+            secure: false,
+            limits_memory: false,
+        };
         if is_missing_or_empty(&dir)? {
             return Ok(ClusterDir { dir, manifest, lock: None });
         }
@@ -118,6 +127,15 @@ impl ClusterDir {
     /// Turns on TLS and authentication for this start and all later ones.
     pub(super) fn make_secure(&mut self) {
         self.manifest.secure = true;
+    }
+
+    /// Gives the nodes a memory limit at this start and all later ones.
+    pub(super) fn limit_memory(&mut self) {
+        self.manifest.limits_memory = true;
+    }
+
+    pub(super) fn limits_memory(&self) -> bool {
+        self.manifest.limits_memory
     }
 
     pub(super) fn is_secure(&self) -> bool {

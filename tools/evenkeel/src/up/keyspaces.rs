@@ -1,10 +1,12 @@
 //! Tells the user of `evenkeel up` which keyspaces the cluster has, and checks the initial one.
 
+use evenkeel_node::api::keyspace_limits::MEMORY_BYTES_DEFAULT;
 use evenkeel_node::api::redis_port::{DATABASE_COUNT, VERSION_REDIS_PORT, database_name};
 use evenkeel_node::api::{KEYSPACE_NAMES, SHARED_NAME};
 use evenkeel_runtime::{clock, sleep};
 
 use super::{NodePlan, READY_POLL_INTERVAL};
+use crate::config::memory::AUTO;
 use crate::connection::replies::Info;
 use crate::failure::{Exit, Failure};
 use crate::keyspace::Keyspace;
@@ -47,11 +49,15 @@ pub(super) async fn until_usable(plans: &[NodePlan]) -> Vec<Keyspace> {
 
 /// The nodes of a new cluster alter `shared` just after their start.
 fn is_shared_as_declared(plan: &NodePlan, keyspaces: &[Keyspace]) -> bool {
-    let declared = plan.config.keyspaces.declared.0.get(SHARED_NAME);
-    let found = keyspaces.iter().find(|keyspace| keyspace.name == SHARED_NAME);
-    declared
-        .zip(found)
-        .is_none_or(|(declared, found)| declared.differences(&found.settings()).is_none())
+    let Some(found) = keyspaces.iter().find(|keyspace| keyspace.name == SHARED_NAME) else {
+        return true;
+    };
+    let mut declared =
+        plan.config.keyspaces.declared.0.get(SHARED_NAME).cloned().unwrap_or_default();
+    if plan.config.node.memory_max.is_some() && found.memory_bytes_max == MEMORY_BYTES_DEFAULT {
+        declared.alterable.memory_max.get_or_insert(AUTO);
+    }
+    declared.differences(&found.settings()).is_none()
 }
 
 /// Returns the keyspaces that the nodes create for `listen.redis`, or says why they cannot.
@@ -131,7 +137,7 @@ pub(super) fn print_warnings(plans: &[NodePlan], keyspaces: &[Keyspace]) {
         }
     }
     let others = keyspaces.iter().filter(|keyspace| keyspace.id.is_some());
-    let others = others.map(|keyspace| keyspace.memory_bytes_max).fold(0, u64::saturating_add);
+    let others = others.map(|keyspace| keyspace.own_budget().0).fold(0, u64::saturating_add);
     if let Some(warning) = memory::shortage(config, others, plans.len() as u64) {
         print_notice(&warning);
     }

@@ -7,8 +7,8 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use super::{
-    Acks, Conflicts, Consistency, DEFAULT_TTL_MS_MAX, MEMORY_BYTES_MIN, Mode, Partitioner,
-    TTL_JITTER_PERCENT_MAX, invalid,
+    Acks, Conflicts, Consistency, DEFAULT_TTL_MS_MAX, MEMORY_AUTO, MEMORY_BYTES_MIN, Mode,
+    Partitioner, TTL_JITTER_PERCENT_MAX, invalid,
 };
 use crate::placement::{MapError, NAME_SIZE_MAX};
 
@@ -23,7 +23,7 @@ pub struct KeyspaceOptions {
     pub replicas: Option<u8>,
     /// The number of shards.
     pub shards: Option<u16>,
-    /// The memory budget on each node, in bytes.
+    /// The memory budget on each node, in bytes, or 0 to share the node's memory.
     pub memory_bytes_max: Option<u64>,
     /// The name of the eviction policy.
     pub eviction: Option<String>,
@@ -69,7 +69,7 @@ impl KeyspaceOptions {
 }
 
 pub(super) fn check_memory(bytes: u64) -> Result<(), MapError> {
-    if bytes < MEMORY_BYTES_MIN {
+    if bytes != MEMORY_AUTO && bytes < MEMORY_BYTES_MIN {
         return Err(invalid(format!(
             "a memory budget of {bytes} bytes is too small: the minimum is 64 KiB"
         )));

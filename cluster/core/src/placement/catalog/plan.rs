@@ -6,10 +6,10 @@ use alloc::format;
 use alloc::vec::Vec;
 
 use super::{
-    CatalogError, Change, KeyspaceEntry, KeyspaceId, KeyspaceOptions, Mode, NUMBER_MIN,
-    Partitioner, Primary, SHARD_COUNT_MAX, SHARED_NAME, SPLIT_SIZE_DEFAULT, SYSTEM_NAME, Shard,
-    ShardId, VERSION_KEYSPACES, VERSION_REBALANCER, VERSION_SETTINGS, check_name, check_unused,
-    invalid,
+    CatalogError, Change, KeyspaceEntry, KeyspaceId, KeyspaceOptions, MEMORY_AUTO, Mode,
+    NUMBER_MIN, Partitioner, Primary, SHARD_COUNT_MAX, SHARED_NAME, SPLIT_SIZE_DEFAULT,
+    SYSTEM_NAME, Shard, ShardId, VERSION_KEYSPACES, VERSION_REBALANCER, VERSION_SETTINGS,
+    check_name, check_unused, invalid,
 };
 use crate::consensus::{Configuration, ReplicaId};
 use crate::placement::plan::{ShardLeader, spread_leaders_by_weight};
@@ -274,8 +274,9 @@ impl PlacementMap {
     pub fn unaltered_shared(&self) -> Option<&KeyspaceEntry> {
         let found = self.catalog.named(SHARED_NAME).filter(|it| it.id == KeyspaceId(1))?;
         let name = (SHARED_NAME, NUMBER_MIN);
-        let initial =
-            new_entry(self, name, Mode::PrimaryReplica, &KeyspaceOptions::default()).ok()?;
+        let memory_bytes_max = Some(found.memory_bytes_max).filter(|bytes| *bytes == MEMORY_AUTO);
+        let options = KeyspaceOptions { memory_bytes_max, ..KeyspaceOptions::default() };
+        let initial = new_entry(self, name, Mode::PrimaryReplica, &options).ok()?;
         let is_same = initial.shards.len() == found.shards.len()
             && *found == KeyspaceEntry { id: found.id, shards: found.shards.clone(), ..initial };
         is_same.then_some(found)

@@ -6,8 +6,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use evenkeel_core::placement::catalog::plan::{self, Moves};
 use evenkeel_core::placement::catalog::{
-    CatalogCommand, Change, KeyspaceEntry, KeyspaceId, KeyspaceOptions, Mode, Partitioner,
-    SHARED_NAME, ShardId, VERSION_SALT, VERSION_SETTINGS, built_in, printable,
+    CatalogCommand, Change, KeyspaceEntry, KeyspaceId, KeyspaceOptions, MEMORY_AUTO, Mode,
+    Partitioner, SHARED_NAME, ShardId, VERSION_SALT, VERSION_SETTINGS, built_in, printable,
 };
 use evenkeel_core::placement::{MapError, PlacementMap};
 use evenkeel_engine::store::Eviction;
@@ -76,6 +76,10 @@ impl Admin {
         options: &KeyspaceOptions,
         is_empty: impl AsyncFn(u8) -> Result<bool, RequestError>,
     ) -> Result<(), RequestError> {
+        // A node that joins, or that replaces another, finds a cluster that is in use.
+        if !self.placement.is_initial_member() {
+            return Ok(());
+        }
         self.confirm_map().await?;
         let mut map = self.placement.map().clone();
         let has_version = VERSION_SETTINGS <= map.catalog().version();
@@ -169,6 +173,12 @@ impl Admin {
         Ok((new != *old).then_some(Change::Alter(new)))
     }
 
+    /// Returns the budget of a new keyspace that is given none. On a node with a memory limit it has none.
+    pub(super) fn default_budget(&self) -> Option<u64> {
+        let has_version = VERSION_SETTINGS <= self.placement.map().catalog().version();
+        (has_version && self.context.settings().pool_bytes().is_some()).then_some(MEMORY_AUTO)
+    }
+
     fn check_routing(&self, options: &KeyspaceOptions) -> Result<(), RequestError> {
         if options.partitioner == Some(Partitioner::Range)
             && self.context.config().mode == ClusterMode::Redirect
@@ -188,6 +198,9 @@ impl Admin {
     ) -> Result<(), RequestError> {
         check_eviction(options)?;
         self.check_routing(options)?;
+        let mut options = options.clone();
+        options.memory_bytes_max = options.memory_bytes_max.or(self.default_budget());
+        let options = &options;
         // Validate first, so that an invalid request does not raise the version.
         plan::create(&self.placement.map(), name, mode, options).map_err(rejected)?;
         self.wait_for_profiles().await;

@@ -26,6 +26,7 @@ impl Admin {
         self.confirm_version("creating databases 1 to 15").await?;
         self.wait_for_profiles().await;
         let (mode, mut options) = database_settings(first, &self.placement.map());
+        options.memory_bytes_max = options.memory_bytes_max.or(self.default_budget());
         // The numbers count down, so they are in the order of the databases.
         for name in (1..DATABASE_COUNT).rev().map(|database| database_name(&first.name, database)) {
             self.change_catalog(|map| {
@@ -84,7 +85,8 @@ fn database_settings(first: &KeyspaceInfo, map: &PlacementMap) -> (Mode, Keyspac
     let mut options = KeyspaceOptions::default();
     options.shards = Some(1);
     options.replicas = keeps_replicas.then_some(first.replicas);
-    options.memory_bytes_max = Some(first.status.bytes_max.max(MEMORY_BYTES_MIN));
+    options.memory_bytes_max =
+        first.has_budget.then_some(first.status.bytes_max.max(MEMORY_BYTES_MIN));
     options.eviction = Some(first.status.eviction.to_owned());
     options.default_ttl_ms = Some(first.default_ttl_ms);
     (options.acks, options.conflicts, options.consistency) =

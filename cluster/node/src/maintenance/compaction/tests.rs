@@ -187,7 +187,7 @@ fn idle_compaction_sleeps_until_there_is_demand() {
         let node = node_with_free_segments(20, 6).await;
         runtime::sleep(PAUSE_MAX).await; // Lets the node's own compaction task exit.
         // The node's context is stopping, so this compactor gets a new one.
-        let context = NodeContext::new(node.context.config().clone(), node.context.replica());
+        let context = NodeContext::new(node.context.config().clone(), node.context.replica(), None);
         let compactor = Compactor::new(
             &context,
             &node.storage,

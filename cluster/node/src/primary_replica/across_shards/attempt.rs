@@ -12,6 +12,7 @@ use evenkeel_core::placement::catalog::ShardId;
 use evenkeel_core::placement::slots;
 use evenkeel_engine::store::ChunkTable;
 use evenkeel_runtime as runtime;
+use evenkeel_runtime::memory::scaled;
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 use futures_util::future::try_join_all;
@@ -261,8 +262,8 @@ impl<'a, 'c> LockingAttempt<'a, 'c> {
                 return Err(ErrorKind::InvalidPeerReply.error("the wrong number of keys").into());
             }
             self.charge(values.encoded_len())?;
-            if READ_SIZE_MAX < self.value_bytes.own() {
-                return Err(reads_too_much(READ_SIZE_MAX));
+            if scaled(READ_SIZE_MAX) < self.value_bytes.own() {
+                return Err(reads_too_much(scaled(READ_SIZE_MAX)));
             }
             (keys, wanted) = (&keys[locked.len()..], &wanted[values.wanted.len()..]);
             replies.borrow_mut().push((node, locked, values));

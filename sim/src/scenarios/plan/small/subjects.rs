@@ -161,6 +161,10 @@ impl Subject {
         all.filter(|subject| best.is_some() && fit(subject) == best).collect()
     }
 
+    pub(super) fn is_durable(&self) -> bool {
+        self.mode != Replication::PrimaryReplica
+    }
+
     /// Returns the whole areas among its probes.
     pub(super) fn areas(&self) -> Vec<&'static str> {
         let is_own = |area: &&str| !["paxos/", "raft/", "rebalancer/"].contains(area);

@@ -1,0 +1,169 @@
+//! Keeps the stores of all keyspaces within the node's memory limit. `division` decides.
+//!
+//! Each store has a *ceiling* in place of its budget: the pool without what the others cannot give up. So a
+//! store that was idle takes a burst or a large value at once, and the periodic task then evicts from the
+//! stores that are used least.
+//!
+//! **Invariant.** After `shrink_step`, the stores exceed the pool by at most its slack, unless none can evict.
+
+use std::cell::{Cell, RefCell, RefMut};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use evenkeel_engine::store::Store;
+
+use self::division::{Claim, Division};
+use crate::cache::{LocalCache, MemoryKeyspaces};
+use crate::context::{NodeContext, StoreId};
+use crate::storage::Storage;
+
+mod division;
+
+/// Requests run between two steps of eviction while the excess is below one part in this many of the pool.
+const SLACK_PARTS: u64 = 32;
+/// The demands are halved whenever one part in this many of the pool has been evicted.
+const HALVING_PARTS: u64 = 4;
+/// They are also halved after this many calls of `tick`, which take about five minutes.
+const HALVING_TICKS: u64 = 6_000;
+
+#[derive(evenkeel_derive::Tables)]
+pub(crate) struct MemoryPool {
+    context: Rc<NodeContext>,
+    storage: Rc<Storage>,
+    memory_keyspaces: Rc<MemoryKeyspaces>,
+    /// For each store, the number of its accesses that no longer count as demand. `cache` has no id.
+    old_accesses: RefCell<BTreeMap<Option<StoreId>, u64>>,
+    /// The bytes evicted since the last halving. Time counts as if it evicted too.
+    aged_bytes: Cell<u64>,
+}
+
+/// A store of the pool.
+enum Member {
+    Durable(StoreId),
+    InMemory(Option<StoreId>, Rc<LocalCache>),
+}
+
+impl MemoryPool {
+    pub(crate) fn new(
+        context: &Rc<NodeContext>,
+        storage: &Rc<Storage>,
+        memory_keyspaces: &Rc<MemoryKeyspaces>,
+    ) -> Rc<MemoryPool> {
+        Rc::new(MemoryPool {
+            context: Rc::clone(context),
+            storage: Rc::clone(storage),
+            memory_keyspaces: Rc::clone(memory_keyspaces),
+            old_accesses: RefCell::default(),
+            aged_bytes: Cell::default(),
+        })
+    }
+
+    /// Gives the durable stores equal parts, for loading before the periodic task runs.
+    pub(crate) fn divide_evenly(&self) {
+        let Some(pool_bytes) = self.context.settings().pool_bytes() else { return };
+        let stores = self.storage.stores();
+        let part = pool_bytes / stores.ids().count() as u64;
+        for id in stores.ids() {
+            let budget = self.context.settings().of(id.keyspace).budget;
+            stores.get_mut(id).resize(part.min(budget.unwrap_or(u64::MAX)));
+        }
+    }
+
+    /// Updates the ceilings. Called periodically.
+    pub(crate) fn tick(&self) {
+        let Some((members, division)) = self.survey() else { return };
+        self.age(&members, &division, division.pool_bytes / HALVING_PARTS / HALVING_TICKS);
+        for (member, claim) in members.iter().zip(&division.claims) {
+            let mut store = self.store(member);
+            store.set_must_spill(division.must_spill(claim));
+            let shares_budget = match member {
+                Member::Durable(id) => {
+                    id.range.is_some() && self.storage.budget_of_ranges(id.keyspace).is_some()
+                }
+                Member::InMemory(_, cache) => {
+                    cache.set_pool_short(division.is_short());
+                    false
+                }
+            };
+            let ceiling = division.ceiling(claim);
+            if !shares_budget && ceiling != store.memory_bytes_max() {
+                store.resize(ceiling);
+            }
+        }
+    }
+
+    /// Evicts a batch if the stores exceed the pool, and more while they exceed its slack. Returns whether
+    /// another step may be needed.
+    pub(crate) fn shrink_step(&self) -> bool {
+        let Some((members, mut division)) = self.survey() else { return false };
+        let before = division.excess();
+        while let Some((index, bytes)) = division.victim() {
+            let mut store = self.store(&members[index]);
+            let can_evict = store.evict_some(bytes);
+            let mut claims = division.claims;
+            claims[index].usage = store.usage();
+            if !can_evict {
+                claims[index].usage.evictable_bytes = 0;
+            }
+            division = Division::new(division.pool_bytes, claims);
+            if can_evict && division.excess() <= division.pool_bytes / SLACK_PARTS {
+                break;
+            }
+        }
+        self.age(&members, &division, before.saturating_sub(division.excess()));
+        division.victim().is_some()
+    }
+
+    /// Returns by how many bytes the stores exceed the pool, if one of them can still evict.
+    pub(crate) fn avoidable_excess(&self) -> Option<u64> {
+        let (_, division) = self.survey()?;
+        division.victim().map(|_| division.excess())
+    }
+
+    /// Returns the stores, and their claims in the same order. Returns `None` if the node has no limit.
+    fn survey(&self) -> Option<(Vec<Member>, Division)> {
+        let pool_bytes = self.context.settings().pool_bytes()?;
+        let mut members = Vec::from_iter(self.storage.stores().ids().map(Member::Durable));
+        for (id, cache) in self.memory_keyspaces.all() {
+            members.push(Member::InMemory(id.map(StoreId::from), cache));
+        }
+        let claim = |member: &Member| {
+            let usage = self.store(member).usage();
+            let settings = match member {
+                Member::Durable(id) => self.context.settings().of(id.keyspace),
+                Member::InMemory(_, cache) => cache.settings(),
+            };
+            let old = self.old_accesses.borrow().get(&member.id()).copied().unwrap_or(0);
+            Claim { usage, budget: settings.budget, demand: usage.access_count.saturating_sub(old) }
+        };
+        let division = Division::new(pool_bytes, members.iter().map(claim).collect());
+        Some((members, division))
+    }
+
+    fn age(&self, members: &[Member], division: &Division, bytes: u64) {
+        self.aged_bytes.update(|aged| aged + bytes);
+        if self.aged_bytes.get() < division.pool_bytes / HALVING_PARTS {
+            return;
+        }
+        self.aged_bytes.set(0);
+        let halved =
+            division.claims.iter().map(|claim| claim.usage.access_count - claim.demand / 2);
+        self.old_accesses.replace(members.iter().map(Member::id).zip(halved).collect());
+    }
+
+    fn store<'a>(&'a self, member: &'a Member) -> RefMut<'a, Store> {
+        match member {
+            Member::Durable(id) => self.storage.stores().get_mut(*id),
+            Member::InMemory(_, cache) => cache.store_mut(),
+        }
+    }
+}
+
+impl Member {
+    fn id(&self) -> Option<StoreId> {
+        match self {
+            Member::Durable(id) => Some(*id),
+            Member::InMemory(id, _) => *id,
+        }
+    }
+}
