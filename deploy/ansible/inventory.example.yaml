@@ -2,6 +2,8 @@
 evenkeel:
   vars:
     evenkeel_cluster_id: 4711
+    # store or cache.
+    evenkeel_purpose: store
     # From `cargo xtask dist`.
     evenkeel_tarball: /path/to/evenkeel-0.4.0-linux-x86_64.tar.gz
     # Holds ca.pem, admin.key, and NAME.pem and NAME.key for each host.

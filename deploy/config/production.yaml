@@ -6,6 +6,9 @@ node:
   # EDIT: this node's name in cluster.nodes. Its certificate must have the same name.
   name: node-1
   dir: /var/lib/evenkeel
+  # The limit for the process: a size, or a percentage of the machine's memory or the cgroup's limit.
+  # Lower it if other nodes or services share the machine. With a cgroup limit of its own, use 100%.
+  memory_max: 80%
   # Behind a load balancer, set this above the time that its health check needs to remove a node.
   # shutdown_delay_ms: 5000
 
@@ -13,6 +16,8 @@ listen:
   resp: 0.0.0.0:7001
   # For Redis applications. Delete it in redirect mode, and change it if a Redis uses this port.
   redis: 0.0.0.0:6379
+  # For a distributed in-memory cache instead of a durable store:
+  # resp_keyspace: shared
   # REST, gRPC, the metrics, the probes and the console.
   http: 0.0.0.0:8001
   peer: 0.0.0.0:17001
@@ -28,13 +33,6 @@ cluster:
     - { name: node-1, peer: "db-1.example.org:17001", client: "db-1.example.org:7001" }
     - { name: node-2, peer: "db-2.example.org:17001", client: "db-2.example.org:7001" }
     - { name: node-3, peer: "db-3.example.org:17001", client: "db-3.example.org:7001" }
-
-# Shares of the machine's memory, or of the cgroup's limit. Leave room for other keyspaces.
-keyspaces:
-  default:
-    memory_max: 35%
-  cache:
-    memory_max: 5%
 
 storage:
   # EDIT: less than the free space of the disk.

@@ -12,6 +12,7 @@ cluster:
     - { name: node-1, peer: "node-1:17001", client: "node-1:7001" }
     - { name: node-2, peer: "node-2:17001", client: "node-2:7001" }
     - { name: node-3, peer: "node-3:17001", client: "node-3:7001" }
+# compose.memory.yaml replaces these three budgets with one limit.
 keyspaces:
   default:
     memory_max: 35%

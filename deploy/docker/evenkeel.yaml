@@ -1,5 +1,6 @@
 # The image's configuration: one node without TLS or authentication. Mount your own file over it,
 # or set EVENKEEL_* variables. It omits `listen.redis`, so that a new image opens no new port.
+# It omits `node.memory_max`, because the container may have no memory limit.
 node:
   dir: /var/lib/evenkeel/data
 listen:

@@ -399,7 +399,7 @@ tests:
   - name: EvenkeelProcessMemoryHigh
     interval: 1m
     input_series:
-      - {series: 'process_resident_memory_bytes{job="evenkeel", instance="a"}', values: 95x60}
+      - {series: 'process_resident_memory_bytes{job="evenkeel", instance="a"}', values: 97x60}
       - {series: 'evenkeel_system_memory_bytes{job="evenkeel", instance="a"}', values: 100x60}
       - {series: 'process_resident_memory_bytes{job="evenkeel", instance="b"}', values: 80x60}
       - {series: 'evenkeel_system_memory_bytes{job="evenkeel", instance="b"}', values: 100x60}
@@ -412,7 +412,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: evenkeel, instance: a}
             exp_annotations:
-              summary: a uses more than 90 % of the memory of its machine or cgroup.
+              summary: a uses more than 95 % of the memory of its machine or cgroup.
               runbook_url: docs/operations/runbook.md#evenkeelprocessmemoryhigh
 
   - name: EvenkeelCorruptionFound

@@ -172,11 +172,11 @@ groups:
           summary: "A keyspace on {{ $labels.instance }} exceeds its memory budget and writes are refused."
           runbook_url: docs/operations/runbook.md#evenkeelmemoryfull
       - alert: EvenkeelProcessMemoryHigh
-        expr: process_resident_memory_bytes / (evenkeel_system_memory_bytes > 0) > 0.9
+        expr: process_resident_memory_bytes / (evenkeel_system_memory_bytes > 0) > 0.95
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} uses more than 90 % of the memory of its machine or cgroup."
+          summary: "{{ $labels.instance }} uses more than 95 % of the memory of its machine or cgroup."
           runbook_url: docs/operations/runbook.md#evenkeelprocessmemoryhigh
       - alert: EvenkeelCorruptionFound
         expr: |-

@@ -2,11 +2,15 @@
 
 import itertools
 import os
+import shutil
 import socket
 import ssl
 import subprocess
 import time
 from pathlib import Path
+
+import pytest
+import yaml
 
 ROOT = Path(__file__).resolve().parents[2]
 BINARY = str(Path(os.environ.get("EVENKEEL_TEST_BINARY", ROOT / "target/debug/evenkeel")).resolve())
@@ -14,6 +18,7 @@ ENVIRONMENT = {name: value for name, value in os.environ.items() if not name.sta
 # Without cached bytecode, Ansible compiles its modules again for each task and host.
 ENVIRONMENT.pop("PYTHONDONTWRITEBYTECODE", None)
 NETWORKS = itertools.count(1)
+needs_helm = pytest.mark.skipif(not shutil.which("helm"), reason="helm is not installed")
 
 
 def run(*arguments, check=True, env=None, **options):
@@ -28,6 +33,20 @@ def run(*arguments, check=True, env=None, **options):
     )
     assert not check or result.returncode == 0, f"{arguments}: {result.returncode}\n{result.stdout}\n{result.stderr}"
     return result
+
+
+def write(path, text, mode=0o644):
+    path.parent.mkdir(parents=True, exist_ok=True)
+    path.write_text(text)
+    path.chmod(mode)
+
+
+def render_with_api(directory, *options):
+    """Renders the chart against the fixture `api_server`. Returns the resources named evenkeel by kind."""
+    options += (f"--kubeconfig={directory}/kubeconfig", "--dry-run=server", "--disable-openapi-validation")
+    command = ("helm", "template", "evenkeel", ROOT / "deploy/helm/evenkeel", "--namespace=test", *options)
+    text = run(*command, env={"KUBECACHEDIR": str(directory / "cache")}).stdout
+    return {it["kind"]: it for it in yaml.safe_load_all(text) if it and it["metadata"]["name"] == "evenkeel"}
 
 
 def wait_until(what, condition, seconds=180):
@@ -51,14 +70,19 @@ def create_secrets(directory, hosts):
     run(BINARY, "auth", "key", "new-admin", directory / "admin.key")
 
 
-def selects_database(host, secrets, port=6379):
-    """Returns whether the admin can select database 15 over TLS, with the certificate of node-1."""
+def redis_accepts(host, secrets, *commands, certificate="node-1"):
+    """Returns whether the Redis port answers each of the admin's commands with OK."""
     context = ssl.create_default_context(cafile=secrets / "ca.pem")
-    context.load_cert_chain(secrets / "node-1.pem", secrets / "node-1.key")
-    with context.wrap_socket(socket.create_connection((host, port), 30), server_hostname=host) as connection:
-        connection.sendall(b"AUTH %s\r\nSELECT 15\r\n" % (secrets / "admin.key").read_bytes().strip())
+    context.load_cert_chain(secrets / f"{certificate}.pem", secrets / f"{certificate}.key")
+    commands = (f"AUTH {(secrets / 'admin.key').read_text().strip()}", *commands)
+    with context.wrap_socket(socket.create_connection((host, 6379), 30), server_hostname=host) as connection:
+        connection.sendall("".join(f"{it}\r\n" for it in commands).encode())
         with connection.makefile() as replies:
-            return [replies.readline(), replies.readline()] == ["+OK\n"] * 2
+            return all(replies.readline() == "+OK\n" for _ in commands)
+
+
+def selects_database(host, secrets):
+    return redis_accepts(host, secrets, "SELECT 15")
 
 
 def build_packages(directory):

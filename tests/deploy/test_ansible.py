@@ -8,7 +8,7 @@ import sys
 import threading
 
 import yaml
-from common import BINARY, ROOT, create_secrets, loopback_addresses, run, selects_database, wait_until
+from common import BINARY, ROOT, create_secrets, loopback_addresses, redis_accepts, run, wait_until
 
 
 def test_the_role_installs_is_idempotent_and_upgrades_one_node_at_a_time(packages, tmp_path):
@@ -21,6 +21,7 @@ def test_the_role_installs_is_idempotent_and_upgrades_one_node_at_a_time(package
         "evenkeel_user": getpass.getuser(),
         "evenkeel_service_manager": "start-stop-daemon",
         "evenkeel_cluster_id": 7,
+        "evenkeel_purpose": "cache",
         "evenkeel_secrets_dir": str(tmp_path / "secrets"),
         "evenkeel_listen_address": "{{ evenkeel_host }}",
         "evenkeel_disk_max": "1 GiB",
@@ -65,7 +66,11 @@ def test_the_role_installs_is_idempotent_and_upgrades_one_node_at_a_time(package
     try:
         play(packages[0])
         client("set", "key", "value")
-        wait_until("the Redis port works", lambda: selects_database(hosts["node-2"], tmp_path / "secrets"), 60)
+        redis = (hosts["node-2"], tmp_path / "secrets")
+        wait_until("the Redis port works", lambda: redis_accepts(*redis, "SET key cached", "SELECT 15"), 60)
+        assert client("get", "key", "--keyspace=shared").stdout == "cached"
+        # The three nodes share this machine.
+        assert yaml.safe_load((tmp_path / "node-1/config/evenkeel.yaml").read_text())["node"]["memory_max"] == "26%"
         first = process_ids()
         assert play(packages[0]).count("changed=0 ") == 3 and process_ids() == first
         threading.Thread(target=count_running_nodes).start()

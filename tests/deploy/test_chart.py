@@ -11,7 +11,7 @@ import urllib.request
 
 import pytest
 import yaml
-from common import BINARY, ENVIRONMENT, ROOT, create_secrets, loopback_addresses, run, wait_until
+from common import BINARY, ENVIRONMENT, ROOT, create_secrets, loopback_addresses, redis_accepts, run, wait_until
 
 CHART = ROOT / "deploy/helm/evenkeel"
 DOMAIN = "evenkeel-nodes.test.svc.cluster.local"
@@ -53,6 +53,7 @@ class Kubelet:
         files = [path for path in (directory / "certs").iterdir() if path.name not in ("ca.key", "admin.key")]
         run(BINARY, "certs", "client", "jobs", "--dir", directory / "certs")
         generated = resources["Secret", "evenkeel-admin"]["data"]
+        (directory / "certs/admin.key").write_bytes(base64.b64decode(generated["admin.key"]))
         self.secrets = {
             "evenkeel-tls": {path.name: path.read_bytes() for path in files},
             "evenkeel-admin": {name: base64.b64decode(value) for name, value in generated.items()},
@@ -105,6 +106,9 @@ class Kubelet:
         variables = {name: self.adapt(value, pod, mounts) for name, value in variables.items()}
         # No Service sends connections here, so a stopping node need not wait.
         variables.pop(DELAY, None)
+        # No cgroup limits the process here.
+        if variables.get("EVENKEEL_NODE_MEMORY_MAX") == "100%":
+            variables["EVENKEEL_NODE_MEMORY_MAX"] = container["resources"]["limits"]["memory"]
         # The root file system is read-only: this directory exists only if it is a volume.
         variables["TMPDIR"] = str(self.directory / pod / "tmp")
         return arguments, variables, f"{self.directory / pod}{container.get('workingDir', '')}"
@@ -235,10 +239,11 @@ def test_the_chart_forms_a_cluster_scales_and_updates(kubelet):
     assert [execute("get", key, pod="evenkeel-2").stdout for key in keys] == keys
 
 
-def test_probes_jobs_backup_and_restore_work_in_a_hardened_cluster(kubelet):
+def test_probes_jobs_backup_and_restore_work_in_a_hardened_cache(kubelet):
     resources = render(
         *SETTINGS,
         MUTUAL_TLS,
+        "purpose=cache,redis.enabled=true",
         "cluster.shards=2",
         "config.listen.http_hosts={cache.example.org}",
         "config.firewall.resp.allow={127.0.0.0/8}",
@@ -253,6 +258,9 @@ def test_probes_jobs_backup_and_restore_work_in_a_hardened_cluster(kubelet):
     # This upgrade turns client certificates off, but the running nodes still require them.
     check = pod_of(render_upgrade(kubelet.directory, resources, *SETTINGS), "Job")
     kubelet.start_nodes(list(kubelet.addresses)[:3], node)
+    redis = (kubelet.addresses["evenkeel-1"], kubelet.directory / "certs")
+    wait_until("the cache works", lambda: redis_accepts(*redis, "SET key cached", "SELECT 15", certificate="jobs"), 60)
+    assert kubelet.execute("evenkeel-0", node, "evenkeel get key --keyspace shared").stdout == "cached"
     wait_until("the check passes", lambda: kubelet.run_job("check", check) == 0)
     assert (kubelet.directory / "evenkeel-0/logs/audit.log").exists()
 
@@ -358,7 +366,19 @@ def test_without_the_service_monitor_the_rules_select_the_named_job_or_all():
     assert 'up{job="cache"}' in str(render("metrics.alertRules=true", "metrics.job=cache"))
 
 
-@pytest.mark.parametrize("setting", ["replicas=129", "replicas=2", "persistence.size=20GB", "replica=3"])
+@pytest.mark.parametrize(
+    "setting",
+    [
+        "replicas=129",
+        "replicas=2",
+        "persistence.size=20GB",
+        "replica=3",
+        "purpose=disk",
+        "purpose=cache,image.tag=0.3.0",
+        "memory.node=101%",
+        "memory.node=100%,image.tag=0.3.0",
+    ],
+)
 def test_invalid_values_are_refused(setting):
     assert run("helm", "template", CHART, "--kube-version=1.33.0", f"--set={setting}", check=False).returncode != 0
 

@@ -45,8 +45,10 @@ def test_the_compose_services_form_a_cluster_that_prometheus_may_scrape(tmp_path
     """Runs the services' commands and variables as processes. Only addresses and paths are adapted."""
     docker = ROOT / "deploy/docker"
     services = yaml.safe_load((docker / "compose.yaml").read_text())["services"]
-    for name, override in yaml.safe_load((docker / "compose.redis.yaml").read_text())["services"].items():
-        services[name]["environment"].update(override["environment"])
+    for file in ("compose.memory.yaml", "compose.redis.yaml"):
+        for name, override in yaml.safe_load((docker / file).read_text())["services"].items():
+            services[name]["environment"].update(override["environment"])
+            assert "mem_limit" in services[name]
     addresses = dict(zip(("node-1", "node-2", "node-3"), loopback_addresses(3), strict=True))
 
     def adapt(text, node=None):
@@ -130,9 +132,17 @@ def test_the_aws_script_formats_only_a_blank_volume_and_writes_a_valid_configura
         (tmp_path / "var/lib/evenkeel/data").mkdir(exist_ok=True)
         return "redis" in yaml.safe_load((tmp_path / "etc/evenkeel/evenkeel.yaml").read_text())["listen"]
 
+    def memory():
+        config = yaml.safe_load((tmp_path / "etc/evenkeel/evenkeel.yaml").read_text())
+        return config["node"].get("memory_max"), config.get("keyspaces")
+
+    separate = (None, {"default": {"memory_max": "50%"}, "cache": {"memory_max": "5%"}})
     assert [set_up(), set_up()] == [not has_file_system] * 2
-    assert not set_up(REDIS_ENABLED="false") and not set_up()
-    assert set_up(REDIS_ENABLED="true") and set_up()
+    assert memory() == (separate if has_file_system else ("80%", None))
+    assert not set_up(REDIS_ENABLED="false", MEMORY_MAX="none") and not set_up()
+    assert memory() == separate
+    assert set_up(REDIS_ENABLED="true", MEMORY_MAX="1GiB") and set_up()
+    assert memory() == ("1GiB", None)
     assert ("mkfs.ext4" in (tmp_path / "calls").read_text()) != has_file_system
     assert len((tmp_path / "etc/fstab").read_text().splitlines()) == 1
     assert (tmp_path / "etc/evenkeel/tls/node.key").stat().st_mode & 0o077 == 0

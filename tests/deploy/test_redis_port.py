@@ -3,24 +3,14 @@
 import json
 import os
 import re
-import shutil
 import socket
 import sys
-import threading
-from http.server import BaseHTTPRequestHandler, HTTPServer
 
 import pytest
 import yaml
-from common import BINARY, ROOT, run
+from common import BINARY, ROOT, needs_helm, render_with_api, run, write
 
 DEPLOY = ROOT / "deploy"
-needs_helm = pytest.mark.skipif(not shutil.which("helm"), reason="helm is not installed")
-
-
-def write(path, text, mode=0o644):
-    path.parent.mkdir(parents=True, exist_ok=True)
-    path.write_text(text)
-    path.chmod(mode)
 
 
 @pytest.mark.parametrize(
@@ -71,56 +61,11 @@ def test_only_the_first_installation_of_the_package_writes_the_configuration(pac
         assert config.read_text() == "listen: {}\n"
 
 
-@pytest.fixture
-def api_server(tmp_path):
-    """A mock of the Kubernetes API for Helm's `lookup`. Yields its replies by path."""
-    replies = {
-        "/version": {"major": "1", "minor": "33", "gitVersion": "v1.33.0"},
-        "/api": {"versions": ["v1"]},
-        "/apis": {"groups": []},
-    }
-    kinds = {
-        "v1": ("ConfigMap", "Secret", "Service"),
-        "apps/v1": ("StatefulSet",),
-        "policy/v1": ("PodDisruptionBudget",),
-        "networking.k8s.io/v1": ("NetworkPolicy",),
-    }
-    for version, names in kinds.items():
-        group = version.rpartition("/")[0]
-        resources = [{"name": f"{it.lower()}s", "kind": it, "namespaced": True} for it in names]
-        replies[f"/apis/{version}" if group else "/api/v1"] = {"groupVersion": version, "resources": resources}
-        if group:
-            replies["/apis"]["groups"].append({"name": group, "versions": [{"groupVersion": version, "version": "v1"}]})
-    replies["/api/v1/namespaces/test/configmaps"] = {"apiVersion": "v1", "kind": "ConfigMapList", "items": []}
-
-    class Handler(BaseHTTPRequestHandler):
-        def do_GET(self):
-            reply = replies.get(self.path.partition("?")[0], {})
-            self.send_response(200 if reply else 404)
-            self.send_header("Content-Type", "application/json")
-            self.end_headers()
-            self.wfile.write(json.dumps(reply).encode())
-
-    with HTTPServer(("127.0.0.1", 0), Handler) as server:
-        config = {
-            "clusters": [{"name": "mock", "cluster": {"server": f"http://127.0.0.1:{server.server_port}"}}],
-            "contexts": [{"name": "mock", "context": {"cluster": "mock"}}],
-            "current-context": "mock",
-        }
-        write(tmp_path / "kubeconfig", json.dumps(config), 0o600)
-        threading.Thread(target=server.serve_forever, args=(0.05,)).start()
-        yield replies
-        server.shutdown()
-
-
 @needs_helm
 def test_helm_opens_the_port_at_installation_and_keeps_its_state(api_server, tmp_path):
     def render(*options):
         """Returns the ConfigMap, and the port on which all resources agree."""
-        options += (f"--kubeconfig={tmp_path}/kubeconfig", "--dry-run=server", "--disable-openapi-validation")
-        command = ("helm", "template", "evenkeel", DEPLOY / "helm/evenkeel", "--namespace=test", *options)
-        text = run(*command, env={"KUBECACHEDIR": str(tmp_path / "cache")}).stdout
-        found = {it["kind"]: it for it in yaml.safe_load_all(text) if it and it["metadata"]["name"] == "evenkeel"}
+        found = render_with_api(tmp_path, *options)
         listen = yaml.safe_load(found["ConfigMap"]["data"]["evenkeel.yaml"])["listen"]
         ports = [int(listen["redis"].rpartition(":")[2])] if "redis" in listen else []
         (container,) = found["StatefulSet"]["spec"]["template"]["spec"]["containers"]
@@ -186,6 +131,7 @@ def test_the_role_opens_the_port_of_a_new_cluster_and_keeps_its_state(tmp_path):
             if config:
                 write(tmp_path / host / "evenkeel.yaml", config)
         tasks = [
+            {"import_role": {"name": str(DEPLOY / "ansible/roles/evenkeel"), "tasks_from": "read_config"}},
             {"import_role": {"name": str(DEPLOY / "ansible/roles/evenkeel"), "tasks_from": "redis_port"}},
             {"debug": {"msg": "result {{ inventory_hostname }} {{ 'open' if evenkeel_opens_redis else 'closed' }}"}},
         ]

@@ -82,7 +82,7 @@ resource "aws_instance" "node" {
     curl --fail --silent --show-error --location --retry 10 --output /root/evenkeel.deb '${var.package_url}'
     echo '${var.package_sha256}  /root/evenkeel.deb' | sha256sum --check
     dpkg --install /root/evenkeel.deb
-    REDIS_ENABLED=${var.redis_enabled} /usr/libexec/evenkeel/aws-setup-node ${local.nodes[count.index]} ${var.domain} ${var.cluster_id} ${data.aws_region.current.region} ${var.secret_prefix} ${aws_ebs_volume.data[count.index].id}
+    MEMORY_MAX=${var.memory_max} REDIS_ENABLED=${var.redis_enabled} /usr/libexec/evenkeel/aws-setup-node ${local.nodes[count.index]} ${var.domain} ${var.cluster_id} ${data.aws_region.current.region} ${var.secret_prefix} ${aws_ebs_volume.data[count.index].id}
   END
 
   metadata_options {

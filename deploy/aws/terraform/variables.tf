@@ -122,3 +122,14 @@ variable "kms_key_arn" {
   type        = string
   default     = null
 }
+
+variable "memory_max" {
+  description = "The memory limit of each node, or none for separate budgets. If it is empty, a new node uses 80% and an existing node keeps its setting."
+  type        = string
+  default     = ""
+
+  validation {
+    condition     = can(regex("^(none|(100|[1-9][0-9]?)%|[1-9][0-9]*[MG]iB)?$", var.memory_max))
+    error_message = "Give a percentage such as 80%, a size such as 12GiB, or none."
+  }
+}

@@ -1,3 +1,7 @@
+# What Redis clients use: `store` is the durable keyspace `default`, and `cache` is the distributed
+# in-memory cache `shared`.
+purpose: store
+
 # Number of nodes, at most 128. Raising it joins nodes; see docs/deployment/kubernetes.md before you
 # lower it.
 replicas: 3
@@ -30,13 +34,17 @@ resources:
   limits:
     memory: 2Gi
 
-# Memory budgets, as sizes or as shares of the pod's memory limit. The keyspace `shared` takes a
-# further 256 MiB, and every keyspace that you create has its own budget. Each of the Redis port's
-# databases 1 to 15 starts with a budget as large as `default`.
+# Sizes, or percentages of the pod's memory limit; see docs/deployment/kubernetes.md.
 memory:
-  default: 35%
-  cache: 5%
-  clients: 10%
+  # One limit for the node, within which the keyspaces share memory by demand, or none for separate
+  # budgets. With auto, `helm install` chooses 100% and `helm upgrade` keeps the current setting. Set
+  # 100% yourself for a new cluster if the chart is rendered without access to Kubernetes.
+  node: auto
+  # Upper bounds for the keyspaces `default` and `cache`, and for the clients' buffers. Without a
+  # limit for the node, auto means 35%, 5% and 10%.
+  default: auto
+  cache: auto
+  clients: auto
 
 persistence:
   size: 20Gi

@@ -146,6 +146,56 @@ volumeMounts:
   emptyDir: {}
 {{- end }}
 
+{{/* Whether the image has release 0.4.0 or later: `yes`, `no`, or `unknown` if its tag is not a version. */}}
+{{- define "evenkeel.imageFrom040" -}}
+{{- $tag := default .Chart.AppVersion .Values.image.tag -}}
+{{- if regexMatch `^v?(0\.([4-9]|[1-9]\d+)|[1-9]\d?\.\d+)\.\d+` $tag -}}
+yes
+{{- else if regexMatch `^v?0\.[1-3]\.` $tag -}}
+no
+{{- else -}}
+unknown
+{{- end -}}
+{{- end }}
+
+{{/* `helm template` reports an installation for upgrades too. Only a cluster returns a list. */}}
+{{- define "evenkeel.isInstallation" -}}
+{{- if and .Release.IsInstall (hasKey (lookup "v1" "ConfigMap" .Release.Namespace "") "items") }}true{{ end -}}
+{{- end }}
+
+{{/* The `listen.resp_keyspace` for `purpose`. Empty for a store. With --reuse-values, `purpose` may be missing. */}}
+{{- define "evenkeel.purposeKeyspace" -}}
+{{- with get (dict "cache" "shared") (default "store" .Values.purpose) -}}
+  {{- if eq (include "evenkeel.imageFrom040" $) "no" -}}
+    {{- fail (printf "`purpose: %s` needs release 0.4.0 or later" $.Values.purpose) -}}
+  {{- end -}}
+  {{- . -}}
+{{- end -}}
+{{- end }}
+
+{{/* The `node.memory_max` that the chart sets. Empty for separate budgets, and if `config` has the key. */}}
+{{- define "evenkeel.memoryLimit" -}}
+{{- $memory := default dict .Values.memory -}}
+{{- $wanted := ternary (default "auto" $memory.node) "none" (empty ((.Values.config).node).memory_max) -}}
+{{- $isSupported := include "evenkeel.imageFrom040" . -}}
+{{- if not (has $wanted (list "auto" "none")) -}}
+  {{- if eq $isSupported "no" -}}
+    {{- fail "`memory.node` needs release 0.4.0 or later: set it to auto" -}}
+  {{- end -}}
+  {{- $wanted -}}
+{{- else if and (eq $wanted "auto") (ne $isSupported "no") -}}
+  {{- $running := lookup "v1" "ConfigMap" .Release.Namespace (include "evenkeel.name" .) -}}
+  {{- $budgets := without (values $memory | compact) "auto" -}}
+  {{- if $running -}}
+    {{- dig "metadata" "annotations" "evenkeel/memory-max" "" $running -}}
+  {{- else if include "evenkeel.purposeKeyspace" . -}}
+    100%
+  {{- else if and (eq $isSupported "yes") (not $budgets) (include "evenkeel.isInstallation" .) -}}
+    100%
+  {{- end -}}
+{{- end -}}
+{{- end }}
+
 {{/* Not empty if the chart sets `listen.redis`. With --reuse-values, `.Values.redis` may be missing. */}}
 {{- define "evenkeel.opensRedis" -}}
 {{- $enabled := dig "enabled" "auto" (default dict .Values.redis) | toString -}}
@@ -160,9 +210,8 @@ volumeMounts:
   {{- $running := lookup "v1" "ConfigMap" .Release.Namespace (include "evenkeel.name" .) | dig "data" "evenkeel.yaml" "" -}}
   {{- if $running -}}
     {{- if fromYaml $running | dig "listen" "redis" "" | toString | hasSuffix ":6379" }}true{{ end -}}
-  {{- else if .Release.IsInstall -}}
-    {{- /* `helm template` reports an installation for upgrades too. Only a cluster returns a list. */ -}}
-    {{- if hasKey (lookup "v1" "ConfigMap" .Release.Namespace "") "items" }}true{{ end -}}
+  {{- else -}}
+    {{- include "evenkeel.isInstallation" . -}}
   {{- end -}}
 {{- end -}}
 {{- end }}
@@ -178,10 +227,22 @@ volumeMounts:
 {{- $size := .Values.persistence.size }}
 {{- $sizeMib := mul (regexFind "^[0-9]+" $size | atoi) (ternary 1048576 1024 (hasSuffix "Ti" $size)) }}
 {{- $any := ternary "0.0.0.0" "[::]" (not .Values.ipv6) }}
+{{- $budgets := dict }}
+{{- if not (or (include "evenkeel.memoryLimit" .) ((.Values.config).node).memory_max) }}
+{{- $budgets = dict "default" "35%" "cache" "5%" "clients" "10%" }}
+{{- end }}
+{{- range $key, $budget := .Values.memory }}
+{{- if ne (default "auto" $budget) "auto" }}
+{{- $_ := set $budgets $key $budget }}
+{{- end }}
+{{- end }}
 node:
   dir: /var/lib/evenkeel/data
 listen:
   resp: "{{ $any }}:7001"
+  {{- with include "evenkeel.purposeKeyspace" . }}
+  resp_keyspace: {{ . }}
+  {{- end }}
   {{- if include "evenkeel.opensRedis" . }}
   redis: "{{ $any }}:6379"
   {{- end }}
@@ -204,13 +265,17 @@ cluster:
       peer: {{ $name }}-{{ . }}.{{ include "evenkeel.domain" $ }}:17001
       client: {{ $name }}-{{ . }}.{{ include "evenkeel.domain" $ }}:7001
     {{- end }}
+{{- with pick $budgets "default" "cache" }}
 keyspaces:
-  default:
-    memory_max: {{ .Values.memory.default | quote }}
-  cache:
-    memory_max: {{ .Values.memory.cache | quote }}
+  {{- range $keyspace, $budget := . }}
+  {{ $keyspace }}:
+    memory_max: {{ quote $budget }}
+  {{- end }}
+{{- end }}
+{{- with $budgets.clients }}
 limits:
-  client_memory_max: {{ .Values.memory.clients | quote }}
+  client_memory_max: {{ quote . }}
+{{- end }}
 storage:
   disk_bytes_max: {{ div (mul $sizeMib .Values.persistence.logPercent) 100 }} MiB
   {{- if .Values.encryption.secretName }}

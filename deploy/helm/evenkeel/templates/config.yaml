@@ -4,6 +4,11 @@ metadata:
   name: {{ include "evenkeel.name" . }}
   labels:
     {{- include "evenkeel.labels" . | nindent 4 }}
+  {{- with include "evenkeel.memoryLimit" . }}
+  annotations:
+    # `helm upgrade` reads this to keep the limit.
+    evenkeel/memory-max: {{ quote . }}
+  {{- end }}
 data:
   evenkeel.yaml: |
     {{- /* `added_nodes` is not in the checksum, so that scaling restarts no pod. */}}

@@ -12,7 +12,7 @@ The default is a variable, because pods with an older image read the same Config
 {{- $ownDelay := ((.Values.config).node).shutdown_delay_ms }}
 {{- $hasOwnDelay := not (kindIs "invalid" $ownDelay) }}
 {{- $delayMs := ternary $ownDelay 5000 $hasOwnDelay | int }}
-{{- $imageHasDelay := regexMatch `^v?(0\.([4-9]|[1-9]\d+)|[1-9]\d?\.\d+)\.\d+` (default .Chart.AppVersion .Values.image.tag) }}
+{{- $imageHasDelay := eq (include "evenkeel.imageFrom040" .) "yes" }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -81,6 +81,11 @@ spec:
             # Lets the Service stop sending new connections first.
             - name: EVENKEEL_NODE_SHUTDOWN_DELAY_MS
               value: {{ quote $delayMs }}
+            {{- end }}
+            {{- with include "evenkeel.memoryLimit" . }}
+            # Not in the ConfigMap, which pods with an older image also read during an update.
+            - name: EVENKEEL_NODE_MEMORY_MAX
+              value: {{ quote . }}
             {{- end }}
             - name: EVENKEEL_TLS_CERT_FILE
               value: /etc/evenkeel/tls/{{ $certificate }}

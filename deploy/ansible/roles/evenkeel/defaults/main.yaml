@@ -1,6 +1,10 @@
 ---
 # Required: evenkeel_cluster_id, evenkeel_tarball and evenkeel_secrets_dir; see the example inventory.
 
+# What Redis clients use: `store` is the durable keyspace `default`, and `cache` is the distributed
+# in-memory cache `shared`.
+evenkeel_purpose: store
+
 # The inventory group of the cluster. The node names are its host names.
 evenkeel_group: evenkeel
 # The hosts that form the cluster. Before you add a host, set this to the current ones.
@@ -16,7 +20,11 @@ evenkeel_redis_port: 6379
 # opens it if its release and its mode allow that, and an existing cluster keeps it as it is.
 evenkeel_redis_enabled: auto
 
-evenkeel_memory_max: 50%
+# One memory limit for the node: a size, a percentage, none for separate budgets, or auto. With auto,
+# the nodes of a new cluster use 80% of their machine, and an existing node keeps its setting.
+evenkeel_node_memory_max: auto
+# An upper bound for the keyspace `default`. Without a limit for the node, auto means 50%.
+evenkeel_memory_max: auto
 evenkeel_disk_max: 50 GiB
 # Further keys of the node configuration. They take precedence over those that the role sets.
 # Behind a load balancer, set node.shutdown_delay_ms here.

@@ -65,6 +65,12 @@
     - { source: "{{ inventory_hostname }}.key", name: node.key }
   diff: false
 
+- name: Read the current and the default configuration
+  ansible.builtin.import_tasks: read_config.yaml
+
+- name: Check the purpose and choose the memory limit
+  ansible.builtin.import_tasks: memory.yaml
+
 - name: Decide whether the Redis port is open
   ansible.builtin.import_tasks: redis_port.yaml
 

@@ -5,32 +5,11 @@
     fail_msg: Set evenkeel_redis_enabled to true, false or auto.
     quiet: true
 
-- name: Read the current configuration
-  ansible.builtin.shell: |
-    [ ! -e {{ evenkeel_config_file | quote }} ] || cat {{ evenkeel_config_file | quote }}
-  register: evenkeel_current_config
-  changed_when: false
-  check_mode: false
-
-# In check mode, the release may not be unpacked.
-- name: Read the release's default configuration
-  ansible.builtin.command:
-    argv: ["{{ evenkeel_release_dir }}/evenkeel", config, default]
-  register: evenkeel_default_config
-  changed_when: false
-  failed_when: evenkeel_default_config.rc != 0 and not ansible_check_mode
-  check_mode: false
-
 - name: Choose the state of the Redis port
   vars:
-    # A host that --limit excludes has no result, and may belong to an existing cluster.
-    evenkeel_results: >-
-      {{ groups[evenkeel_group] | map("extract", hostvars) | selectattr("evenkeel_current_config", "defined")
-         | map(attribute="evenkeel_current_config.stdout") | list }}
-    evenkeel_is_new: "{{ evenkeel_results | reject | list | length == groups[evenkeel_group] | length }}"
     # A new host follows the other hosts.
     evenkeel_was_open: >-
-      {{ ([evenkeel_current_config.stdout] if evenkeel_current_config.stdout else evenkeel_results)
+      {{ ([evenkeel_current_config.stdout] if evenkeel_current_config.stdout else evenkeel_current_configs)
          | select | map("from_yaml") | map(attribute="listen.redis", default="") | select | list | length > 0 }}
     evenkeel_is_possible: >-
       {{ (evenkeel_default_config.rc != 0 or "redis" in (evenkeel_default_config.stdout | from_yaml).listen)

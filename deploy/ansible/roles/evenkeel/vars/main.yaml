@@ -23,3 +23,10 @@ evenkeel_fallback_checks:
 # Identifies what a node runs. It is recorded at each start, so that a run that was interrupted
 # still restarts the remaining nodes next time.
 evenkeel_wanted_state: "{{ evenkeel_release_dir }} {{ evenkeel_config_result.checksum }} {{ evenkeel_unit_result.checksum | default('none') }}"
+# A host that --limit excludes has no result, and may belong to an existing cluster.
+evenkeel_current_configs: >-
+  {{ groups[evenkeel_group] | map("extract", hostvars) | selectattr("evenkeel_current_config", "defined")
+     | map(attribute="evenkeel_current_config.stdout") | list }}
+evenkeel_is_new: "{{ evenkeel_current_configs | reject | list | length == groups[evenkeel_group] | length }}"
+# The keyspace of Redis clients for each evenkeel_purpose.
+evenkeel_purpose_keyspaces: { store: default, cache: shared }
