@@ -23,7 +23,7 @@ pub(super) struct Division {
     pub(super) claims: Vec<Claim>,
     /// The evictable bytes that each store keeps.
     floor: u64,
-    used_bytes: u64,
+    pub(super) used_bytes: u64,
     /// The sum of `surplus`.
     surplus_bytes: u64,
     spillable_bytes: u64,
@@ -48,6 +48,10 @@ impl Division {
         self.used_bytes.saturating_sub(self.pool_bytes)
     }
 
+    pub(super) fn is_nearly_full(&self) -> bool {
+        self.pool_bytes / 8 * 7 <= self.used_bytes
+    }
+
     /// Returns whether eviction may begin soon.
     pub(super) fn is_short(&self) -> bool {
         self.pool_bytes / 4 <= self.used_bytes
@@ -67,7 +71,7 @@ impl Division {
     /// Returns whether a store should spill keys although it is below its ceiling: the pool is nearly full,
     /// and the store has given up its values or the keys of all stores take too much.
     pub(super) fn must_spill(&self, claim: &Claim) -> bool {
-        self.pool_bytes / 8 * 7 <= self.used_bytes
+        self.is_nearly_full()
             && (self.surplus(claim) == 0 || self.pool_bytes / 2 < self.spillable_bytes)
     }
 

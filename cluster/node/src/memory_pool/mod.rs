@@ -1,7 +1,7 @@
 //! Keeps the stores of all keyspaces within the node's memory limit. `division` decides.
 //!
 //! Each store has a *ceiling* in place of its budget: the pool without what the others cannot give up. So a
-//! store that was idle takes a burst or a large value at once, and the periodic task then evicts from the
+//! store that was idle takes a burst or a large value at once, and a task then evicts from the
 //! stores that are used least.
 //!
 //! **Invariant.** After `shrink_step`, the stores exceed the pool by at most its slack, unless none can evict.
@@ -9,8 +9,10 @@
 use std::cell::{Cell, RefCell, RefMut};
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::time::Duration;
 
 use evenkeel_engine::store::Store;
+use evenkeel_runtime as runtime;
 
 use self::division::{Claim, Division};
 use crate::cache::{LocalCache, MemoryKeyspaces};
@@ -20,7 +22,10 @@ use crate::storage::Storage;
 mod division;
 
 /// Requests run between two steps of eviction while the excess is below one part in this many of the pool.
-const SLACK_PARTS: u64 = 32;
+const SLACK_PARTS: u64 = 64;
+/// The pause between two steps while a nearly full pool is written to. Clients can write a few MiB in it.
+const BUSY_PAUSE: Duration = Duration::from_millis(3);
+const IDLE_PAUSE: Duration = Duration::from_millis(50);
 /// The demands are halved whenever one part in this many of the pool has been evicted.
 const HALVING_PARTS: u64 = 4;
 /// They are also halved after this many calls of `tick`, which take about five minutes.
@@ -92,10 +97,34 @@ impl MemoryPool {
         }
     }
 
-    /// Evicts a batch if the stores exceed the pool, and more while they exceed its slack. Returns whether
-    /// another step may be needed.
-    pub(crate) fn shrink_step(&self) -> bool {
-        let Some((members, mut division)) = self.survey() else { return false };
+    /// Starts the task that evicts, if the node has a limit.
+    pub(crate) fn start_task(self: &Rc<Self>) {
+        if self.context.settings().pool_bytes().is_some() {
+            drop(runtime::spawn(Rc::clone(self).run_eviction()));
+        }
+    }
+
+    async fn run_eviction(self: Rc<Self>) {
+        let (mut last_bytes, mut busy_until_us) = (0, 0);
+        while !self.context.is_closing()
+            && let Some((members, before)) = self.survey()
+        {
+            let now_us = runtime::clock::monotonic_us();
+            if last_bytes < before.used_bytes && before.is_nearly_full() {
+                busy_until_us = now_us + IDLE_PAUSE.as_micros() as u64;
+            }
+            let after = self.shrink_step(members, before);
+            last_bytes = after.used_bytes;
+            if now_us < busy_until_us || after.victim().is_some() {
+                runtime::sleep(BUSY_PAUSE).await;
+            } else {
+                runtime::next_tick(IDLE_PAUSE).await;
+            }
+        }
+    }
+
+    /// Evicts a batch if the stores exceed the pool, and more while they exceed its slack.
+    fn shrink_step(&self, members: Vec<Member>, mut division: Division) -> Division {
         let before = division.excess();
         while let Some((index, bytes)) = division.victim() {
             let mut store = self.store(&members[index]);
@@ -111,7 +140,7 @@ impl MemoryPool {
             }
         }
         self.age(&members, &division, before.saturating_sub(division.excess()));
-        division.victim().is_some()
+        division
     }
 
     /// Returns by how many bytes the stores exceed the pool, if one of them can still evict.

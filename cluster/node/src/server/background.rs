@@ -31,6 +31,7 @@ impl Node {
         drop(runtime::spawn(Rc::clone(&self.groups).run_engine()));
         drop(runtime::spawn(Rc::clone(&self.groups).run_ticks()));
         self.primary_replica.start_tasks();
+        self.memory_pool.start_task();
         drop(runtime::spawn(Rc::clone(self).run_length_reads()));
         drop(runtime::spawn(Rc::clone(self).run_gossip()));
         drop(runtime::spawn(Rc::clone(self).run_field_expiry()));
@@ -98,7 +99,7 @@ impl Node {
             let has_more = self.cache.store_mut().shrink_step()
                 || self.memory_keyspaces.shrink_step()
                 || self.storage.stores().shrink_step();
-            if !(self.memory_pool.shrink_step() || has_more) {
+            if !has_more {
                 return false;
             }
             runtime::sleep(BATCH_PAUSE).await;
