@@ -112,12 +112,25 @@ pub(crate) fn set(settings: &mut Settings, pairs: &[(&[u8], &[u8])]) -> Result<(
             .iter()
             .find(|row| row.name.eq_ignore_ascii_case(&name))
             .ok_or_else(|| SetError::Unknown(name.into_owned()))?;
-        let set = row.set.ok_or(SetError::ReadOnly(row.name))?;
+        let set = row.set.ok_or_else(|| refusal(row.name))?;
         let value = String::from_utf8_lossy(value);
         set(&mut changed, &value).map_err(|reason| SetError::Value { name: row.name, reason })?;
     }
     *settings = changed;
     Ok(())
+}
+
+/// Returns the error for a read-only parameter, which says how to change it.
+fn refusal(name: &'static str) -> SetError {
+    let reason = match name {
+        "maxmemory" => {
+            "use `evenkeel keyspace alter NAME --memory-max SIZE`, or change `node.memory_max` and \
+             restart the node"
+        }
+        "maxmemory-policy" => "use `evenkeel keyspace alter NAME --eviction POLICY`",
+        _ => return SetError::ReadOnly(name),
+    };
+    SetError::Value { name, reason: reason.to_owned() }
 }
 
 const fn read_only(name: &'static str, show: Getter) -> Row {
@@ -177,14 +190,7 @@ static ROWS: &[Row] = &[
             Ok(())
         },
     ),
-    writable(
-        "maxmemory",
-        |_, env| env.memory_max.to_string(),
-        |_, _| {
-            Err("use `evenkeel keyspace alter NAME --memory-max SIZE`, or change `node.memory_max` and \
-                 restart the node".to_owned())
-        },
-    ),
+    read_only("maxmemory", |_, env| env.memory_max.to_string()),
     writable(
         "maxmemory-clients",
         |settings, _| settings.limits.total_max().to_string(),
@@ -193,11 +199,7 @@ static ROWS: &[Row] = &[
             Ok(())
         },
     ),
-    writable(
-        "maxmemory-policy",
-        |_, env| env.policy_name.clone(),
-        |_, _| Err("use `evenkeel keyspace alter NAME --eviction POLICY`".to_owned()),
-    ),
+    read_only("maxmemory-policy", |_, env| env.policy_name.clone()),
     writable(
         "notify-keyspace-events",
         |settings, _| settings.notifications.to_string(),
