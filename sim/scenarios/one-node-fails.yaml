@@ -1,4 +1,4 @@
-about: One node at a time crashes, stalls or is cut off during commits, and clients of the others do not notice.
+about: One node at a time crashes, stalls or is cut off during commits; other clients do not notice.
 nodes: 3
 lasts: 16s
 clients: 1
