@@ -157,7 +157,8 @@ fn write_outputs(job: &Job, ended: Ended) {
     let Ended { report, summary, events, names } = ended;
     let coverage = &report.coverage;
     if let Some(path) = &job.outputs.record {
-        let lines: Vec<String> = events.iter().map(ToString::to_string).collect();
+        // A request may have a line break in a key or a value.
+        let lines = Vec::from_iter(events.iter().map(|it| it.to_string().replace('\n', "\\n")));
         write(path, &lines.join("\n"));
     }
     if let Some(path) = &job.outputs.timeline {
