@@ -9,7 +9,9 @@ fn report(scenario: &str, bug: &str, oracle: &str) -> String {
         run(&Vec::from_iter(line.split(' '))).1
     };
     let seeds = super::planted_bugs::recorded_seed(bug, scenario).into_iter().chain(1..=20);
-    let text = seeds.map(output).find(|text| checker(text) == Some(oracle));
+    // A failure that a backup finds has no client operation to show.
+    let is_found = |text: &String| checker(text) == Some(oracle) && !text.contains("a backup saw");
+    let text = seeds.map(output).find(is_found);
     let text = text.unwrap_or_else(|| panic!("20 seeds do not find {bug} with {oracle}"));
     let report = text.split_once("\n  seed ").expect("a report names its seed").0;
     let is_replica_id = |word: &str| 16 < word.len() && word.parse::<u64>().is_ok();
