@@ -36,7 +36,8 @@ impl Store {
     /// Counts memory of the caller against the budget, if the next write can evict for it.
     #[doc(hidden)]
     pub fn set_reserved(&mut self, bytes: u64) {
-        self.reserved_bytes = if self.eviction() == Eviction::None { 0 } else { bytes };
+        let can_evict = self.eviction() != Eviction::None || self.tier == super::Tier::BackedByLog;
+        self.reserved_bytes = if can_evict { bytes } else { 0 };
     }
 
     /// Sets the memory budget in bytes and evicts nothing. The caller then calls `shrink_step`

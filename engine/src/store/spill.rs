@@ -68,7 +68,8 @@ impl Store {
         if self.must_spill {
             return self.arena.bytes(Queue::Keys);
         }
-        let volatile = self.deadlines.bytes() + self.arena.bytes(Queue::Volatile);
+        let volatile =
+            self.deadlines.bytes() + self.arena.bytes(Queue::Volatile) + self.reserved_bytes;
         self.memory_bytes_max
             .saturating_sub(self.index_bytes() + self.ordered_index_bytes() + volatile)
     }

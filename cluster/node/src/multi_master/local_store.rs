@@ -1,6 +1,7 @@
 //! Stores this node's copy of a keyspace in a private consensus group, whose only voter is this node.
 //! That gives it the log's group commit, compaction, encryption and recovery.
 
+use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -23,6 +24,10 @@ use crate::task::{Task, WriteClass};
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 /// A read error may be transient, so a value counts as lost only after this many attempts.
 const READ_ATTEMPT_COUNT: u32 = 8;
+/// The memory of a deleted or expiring key in a replica's two tables, without the copies of its name.
+const ENDING_KEY_OVERHEAD: usize = 200;
+/// A key in the store takes at least this much besides its name.
+const STORED_KEY_OVERHEAD: usize = 16;
 
 #[derive(evenkeel_derive::Tables)]
 pub(super) struct LocalStore {
@@ -31,6 +36,8 @@ pub(super) struct LocalStore {
     spill: Rc<KeySpill>,
     client: Rc<GroupClient>,
     group: u32,
+    /// See `count_ending_key`.
+    ending_bytes: Cell<u64>,
 }
 
 impl LocalStore {
@@ -47,6 +54,7 @@ impl LocalStore {
             spill: Rc::clone(spill),
             client: Rc::clone(client),
             group: Shards::by_hash(keyspace, 1).groups().start,
+            ending_bytes: Cell::default(),
         }
     }
 
@@ -132,6 +140,26 @@ impl LocalStore {
         let store = self.storage.store_of(self.group);
         let keys = store.keys_in(slot).filter(|(key, _)| !key.starts_with(RESERVED_PREFIX));
         Ok(keys.map(|(key, _)| Bytes::copy_from_slice(key)).collect())
+    }
+
+    /// Counts a deleted or expiring key against the memory budget, or ends that. The replica keeps such a key
+    /// in memory even if the store spills it.
+    pub(super) fn count_ending_key(&self, key: &[u8], is_added: bool) {
+        let size = match self.context.settings().pool_bytes() {
+            Some(_) => 2 * key.len() + ENDING_KEY_OVERHEAD,
+            // A budget that holds the keys without spilling must remain enough.
+            None => key.len() + STORED_KEY_OVERHEAD,
+        } as u64;
+        self.ending_bytes.update(|bytes| if is_added { bytes + size } else { bytes - size });
+        if self.is_open() {
+            let mut store = self.storage.store_of_mut(self.group);
+            store.set_reserved(self.ending_bytes.get());
+            // Any excess over the budget would refuse the next write.
+            let excess = store.bytes_used().saturating_sub(store.enforced_bytes_max());
+            if excess != 0 {
+                store.evict_some(excess);
+            }
+        }
     }
 
     /// Returns the number of keys in a hash slot, including the reserved ones.

@@ -265,7 +265,9 @@ impl Replica {
         );
         Box::pin(shard.reset(&self.store, true)).await?;
         self.store.put(key, None, WriteClass::Delete).await?;
-        shard.dead.borrow_mut().retain(|(_, dead), _| dead != key);
+        for _ in shard.dead.borrow_mut().extract_if(.., |(_, dead), _| dead == key) {
+            self.store.count_ending_key(key, false);
+        }
         self.discards.borrow_mut().retain(|(_, listed)| listed != key);
         self.has_tree.set(false); // The key's digest is unknown.
         Ok(VersionSet::default())
@@ -273,11 +275,15 @@ impl Replica {
 
     fn track_death(&self, slot: u16, key: &Bytes, old: &VersionSet, new: &VersionSet) {
         let mut dead = self.shard_of(slot).dead.borrow_mut();
-        if let Some(ms) = self.dead_from_ms(old) {
-            dead.remove(&(ms, key.clone()));
+        if let Some(ms) = self.dead_from_ms(old)
+            && dead.remove(&(ms, key.clone())).is_some()
+        {
+            self.store.count_ending_key(key, false);
         }
-        if let Some(ms) = self.dead_from_ms(new) {
-            dead.insert((ms, Bytes::copy_from_slice(key)), new.context().clone());
+        if let Some(ms) = self.dead_from_ms(new)
+            && dead.insert((ms, Bytes::copy_from_slice(key)), new.context().clone()).is_none()
+        {
+            self.store.count_ending_key(key, true);
         }
         let mut discards = self.discards.borrow_mut();
         if let Some(ms) = old.next_discard_ms() {

@@ -38,7 +38,8 @@ fn flushdb_makes_room_in_a_full_budget_while_a_replica_is_down() {
     // A debug build on a busy machine is slow to delete thousands of long keys.
     client.set_timeout(Duration::from_secs(120));
     cluster.kill_node(3);
-    let set = |round| format!("SET {{}}:{round:_<4000} 1");
+    // Keys with a TTL take memory even when they are spilled.
+    let set = |round| format!("SET {{}}:{round:_<4000} 1 EX 3600");
     let is_refused = |it: &Reply| matches!(it, Reply::Error(text) if text.starts_with("OOM"));
     assert!((0..40).any(|round| for_all_keys(&mut client, &set(round)).iter().all(is_refused)));
     assert_eq!(client.ask("FLUSHDB"), Reply::Simple("OK".to_owned()));
