@@ -39,6 +39,9 @@ pub use self::segment_usage::{Allowance, Live, Stale};
 pub use self::set::StoreSet;
 #[doc(hidden)]
 pub use self::sharing::Usage;
+#[doc(hidden)]
+pub use self::sparing::EvictionPolicy;
+use self::sparing::Victims;
 pub use self::spill::Spilled;
 use self::spill_table::SpillTable;
 pub use self::walk::{Rank, UnspilledKey};
@@ -65,6 +68,7 @@ mod prefetch;
 mod segment_usage;
 mod set;
 mod sharing;
+mod sparing;
 mod spill;
 mod spill_table;
 mod timers;
@@ -194,6 +198,7 @@ pub struct Store {
     /// The limit down to which a request evicts. At least `memory_bytes_max`.
     enforced_bytes_max: u64,
     eviction: Eviction,
+    victims: Victims,
     slot_of: fn(&[u8]) -> u16,
     /// Mask applied to key hashes. All ones, except where tests and buggify points force
     /// collisions.
@@ -244,6 +249,7 @@ impl Store {
             memory_bytes_max,
             enforced_bytes_max: memory_bytes_max,
             eviction,
+            victims: Victims::All,
             slot_of,
             hash_mask: if buggify(BuggifyPoint::SameTags) {
                 index::TWO_TAGS_MASK
@@ -421,31 +427,36 @@ impl Store {
         pointer: Option<(Location, u32)>,
     ) {
         self.assert_valid_put(slot, key, value, pointer.is_some());
+        let (location, operation) = pointer.unwrap_or_default();
+        let pointer = ValuePointer { location, operation };
+        let mut header = Header::new(key, value.len(), version, expires_at_ms, pointer);
+        header.value_type = value_type;
+        header.is_changed = self.segment_usage.is_tracking();
+        self.put_item(slot, header, key, self.fits(key.len(), value.len()).then_some(value));
+    }
+
+    /// `value` is `None` if it does not fit.
+    #[inline]
+    fn put_item(&mut self, slot: u16, header: Header, key: &[u8], value: Option<&[u8]>) {
         let hash = self.hash(key);
         let old = self.find_checked(slot, Tag::of(hash), key);
         if old.is_some() {
             self.policy.record_access(hash); // A new key was counted by its miss.
         }
-        let is_resident = self.fits(key.len(), value.len());
-        if !is_resident && self.tier == Tier::MemoryOnly {
+        if value.is_none() && self.tier == Tier::MemoryOnly {
             self.stats.evicted += 1;
             if let Some(address) = old {
                 self.drop_key(slot, Tag::of(hash), address);
             }
             return;
         }
-        let (location, operation) = pointer.unwrap_or_default();
-        let pointer = ValuePointer { location, operation };
-        let mut header = Header::new(key, value.len(), version, expires_at_ms, pointer);
-        header.value_type = value_type;
-        header.is_changed = self.segment_usage.is_tracking();
-        if self.policy.samples(hash) && is_resident {
+        if self.policy.samples(hash) && value.is_some() && !self.spares(header.expires_at_ms) {
             self.policy.record_store(hash, header.item_size(self.tier, true) as u32);
         }
-        self.upsert(slot, hash, old, header, key, is_resident.then_some(value));
+        self.upsert(slot, hash, old, header, key, value);
     }
 
-    /// Like `put_typed`, but with `Eviction::None` it stores the key even if the budget is used up, as a
+    /// Like `put_typed`, but a store that `may_fill_up` takes the key even if the budget is used up, as a
     /// replica must. Returns `false`, after removing the old value, only if such a store is out of
     /// addresses.
     ///
@@ -459,18 +470,15 @@ impl Store {
         version: u64,
         expires_at_ms: u64,
     ) -> bool {
-        let may_evict = self.eviction != Eviction::None;
-        if may_evict || self.arena.is_out_of_addresses() {
+        if !self.may_fill_up() || self.is_out_of_addresses() {
             self.put_typed(slot, key, (value, value_type), version, expires_at_ms, None);
-            return may_evict;
+            return !self.keeps(expires_at_ms);
         }
         self.assert_valid_put(slot, key, value, false);
-        let hash = self.hash(key);
-        let old = self.find(slot, Tag::of(hash), key);
         let pointer = ValuePointer { location: Location::default(), operation: 0 };
         let mut header = Header::new(key, value.len(), version, expires_at_ms, pointer);
         header.value_type = value_type;
-        self.upsert(slot, hash, old, header, key, Some(value));
+        self.put_item(slot, header, key, Some(value));
         true
     }
 

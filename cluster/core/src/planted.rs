@@ -126,6 +126,10 @@ planted_bugs! {
     /// With the order by key, a read starts before a write to its key is committed.
     ReadOvertakesLoggedWrite => "node/read-overtakes-logged-write",
 
+    // Eviction
+    /// A `volatile-*` policy also evicts keys without a TTL.
+    SparedKeyEvicted => "node/spared-key-evicted",
+
     // Pub/sub and client tracking
     /// An in-memory keyspace does not report the keys that expire or are evicted.
     RemovalNotReported => "node/removal-not-reported",

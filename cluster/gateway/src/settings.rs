@@ -1,12 +1,13 @@
 //! The parameters of `CONFIG GET` and `CONFIG SET`, under their Redis names.
 //!
 //! `ROWS` has one entry per parameter. A read-only entry reports how this server behaves. A
-//! writable entry changes a limit of this gateway until the next restart.
+//! writable entry changes a limit of this gateway until the next restart. `commands::config` sets the
+//! parameters that belong to keyspaces.
 
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use evenkeel_node::api::{KEYSPACE_CACHE, NodeStatus};
+use evenkeel_node::api::{EvictionPolicy, KEYSPACE_CACHE, NodeStatus};
 use evenkeel_wire::{glob, limits as wire_limits};
 
 use crate::limits::{Limits, OUTPUT_SIZE_MIN, SLOWLOG_COUNT_MAX, TOTAL_SIZE_MIN};
@@ -51,7 +52,7 @@ pub(crate) struct Environment {
     pub(crate) io_thread_count: usize,
 }
 
-/// Returns the Redis name of the eviction policy of `cache`, the only keyspace that evicts keys.
+/// Returns the Redis name of the eviction policy of `cache`.
 pub(crate) fn policy_name(status: &NodeStatus) -> String {
     redis_policy(
         status.keyspaces.get(usize::from(KEYSPACE_CACHE)).map(|keyspace| keyspace.eviction),
@@ -60,10 +61,8 @@ pub(crate) fn policy_name(status: &NodeStatus) -> String {
 
 /// Returns the Redis name of an eviction policy.
 pub(crate) fn redis_policy(eviction: Option<&str>) -> String {
-    match eviction {
-        None | Some("none") => "noeviction".to_owned(),
-        Some(eviction) => format!("allkeys-{eviction}"),
-    }
+    let policy = eviction.and_then(EvictionPolicy::named);
+    policy.map_or_else(|| "noeviction".to_owned(), EvictionPolicy::redis_name)
 }
 
 /// The reason why `CONFIG SET` failed. No parameter was changed.
@@ -112,25 +111,12 @@ pub(crate) fn set(settings: &mut Settings, pairs: &[(&[u8], &[u8])]) -> Result<(
             .iter()
             .find(|row| row.name.eq_ignore_ascii_case(&name))
             .ok_or_else(|| SetError::Unknown(name.into_owned()))?;
-        let set = row.set.ok_or_else(|| refusal(row.name))?;
+        let set = row.set.ok_or(SetError::ReadOnly(row.name))?;
         let value = String::from_utf8_lossy(value);
         set(&mut changed, &value).map_err(|reason| SetError::Value { name: row.name, reason })?;
     }
     *settings = changed;
     Ok(())
-}
-
-/// Returns the error for a read-only parameter, which says how to change it.
-fn refusal(name: &'static str) -> SetError {
-    let reason = match name {
-        "maxmemory" => {
-            "use `evenkeel keyspace alter NAME --memory-max SIZE`, or change `node.memory_max` and \
-             restart the node"
-        }
-        "maxmemory-policy" => "use `evenkeel keyspace alter NAME --eviction POLICY`",
-        _ => return SetError::ReadOnly(name),
-    };
-    SetError::Value { name, reason: reason.to_owned() }
 }
 
 const fn read_only(name: &'static str, show: Getter) -> Row {
@@ -274,7 +260,7 @@ fn number(value: &str) -> Result<usize, String> {
 }
 
 /// Parses a size in bytes with Redis's suffixes: `k` is 1,000 and `kb` is 1,024.
-fn size(value: &str) -> Result<usize, String> {
+pub(crate) fn size(value: &str) -> Result<usize, String> {
     let digits = value.trim_end_matches(|letter: char| letter.is_ascii_alphabetic());
     let unit: usize = match value[digits.len()..].to_ascii_lowercase().as_str() {
         "" | "b" => 1,

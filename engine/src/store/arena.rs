@@ -1,4 +1,4 @@
-//! The arena that holds items: 64 KiB segments, filled from the front and linked into four chains
+//! The arena that holds items: 64 KiB segments, filled from the front and linked into chains
 //! by age.
 //!
 //! ```text
@@ -26,7 +26,8 @@ const SEGMENT_BYTES: usize = 64 * 1024;
 const SHARED_ITEM_BYTES_MAX: usize = 8 * 1024;
 /// Maximum allocated memory that no chain's `bytes` counts. Per chain, it covers the unused end of
 /// the newest segment, the consumed part of the oldest, and the source and output of `compact`.
-pub(super) const SLACK_BYTES: u64 = QUEUES.len() as u64 * 4 * SEGMENT_BYTES as u64;
+/// No store uses all chains.
+pub(super) const SLACK_BYTES: u64 = (QUEUES.len() as u64 - 1) * 4 * SEGMENT_BYTES as u64;
 /// Limits on the search for a segment to compact.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Effort {
@@ -61,10 +62,13 @@ pub(super) enum Queue {
     Keys = 2,
     /// Like `Keys`, but with an expiry time. They are never spilled.
     Volatile = 3,
+    /// The items of a `MemoryOnly` store that its policy never evicts. See `sparing`.
+    Spared = 4,
 }
 
 /// All queues.
-pub(super) const QUEUES: [Queue; 4] = [Queue::Young, Queue::Main, Queue::Keys, Queue::Volatile];
+pub(super) const QUEUES: [Queue; 5] =
+    [Queue::Young, Queue::Main, Queue::Keys, Queue::Volatile, Queue::Spared];
 
 /// The memory that holds a store's items.
 pub(super) struct Arena {
@@ -118,7 +122,7 @@ impl Queue {
     }
 
     pub(super) fn has_values(self) -> bool {
-        matches!(self, Queue::Young | Queue::Main)
+        matches!(self, Queue::Young | Queue::Main | Queue::Spared)
     }
 }
 
@@ -193,7 +197,7 @@ impl Arena {
         (split(address).0 as usize) < self.segments.len()
     }
 
-    /// Returns the number of items with their value in memory.
+    /// Returns the number of items whose value is in memory and may be evicted.
     pub(super) fn resident_len(&self) -> usize {
         self.len(Queue::Young) + self.len(Queue::Main)
     }
@@ -305,6 +309,34 @@ impl Arena {
         item::set_usage(self.item_mut(new), usage);
         self.kill(address);
         new
+    }
+
+    /// Makes all items of one chain the newest of another. Their addresses stay.
+    pub(super) fn append(&mut self, from: Queue, to: Queue) {
+        assert!(from.has_values() == to.has_values(), "the items keep their layout");
+        self.close_output(from);
+        let moved = std::mem::replace(&mut self.chains[from as usize], EMPTY);
+        if moved.oldest == NONE {
+            return;
+        }
+        let mut number = moved.oldest;
+        while number != NONE {
+            self.segments[number as usize].queue = to;
+            number = self.segments[number as usize].newer;
+        }
+        match self.chains[to as usize].newest {
+            NONE => self.chains[to as usize].oldest = moved.oldest,
+            newest => {
+                self.close(newest);
+                self.segments[newest as usize].newer = moved.oldest;
+                self.segments[moved.oldest as usize].older = newest;
+            }
+        }
+        let chain = &mut self.chains[to as usize];
+        chain.newest = moved.newest;
+        chain.bytes += moved.bytes;
+        chain.dead += moved.dead;
+        chain.len += moved.len;
     }
 
     /// Compacts one segment, if one qualifies under `effort`. Its live items move to a segment at

@@ -2,31 +2,36 @@
 
 use super::item::{HEADER_SIZE_MAX, Header, ValuePointer};
 use super::ordered_index::OrderedIndex;
-use super::{Eviction, Store, Tier, arena, deadlines};
+use super::{Store, Tier, arena, deadlines};
 use crate::Location;
 
 impl Store {
     /// Returns whether a key and value of these sizes in bytes would be kept. They must fit into
-    /// the budget or, with `Eviction::None`, into its unused part.
+    /// the budget, beside the keys that the policy does not evict.
     pub fn fits(&self, key_size: usize, value_size: usize) -> bool {
         let ordered_index =
             if self.is_ordered() { OrderedIndex::entry_size_max(key_size) } else { 0 };
         let size = Store::item_size_max(key_size, value_size) + ordered_index;
-        let taken = match self.eviction {
-            Eviction::None if self.arena.is_out_of_addresses() => return false,
-            Eviction::None => self.bytes_used(),
-            _ if self.is_shrinking() => 0, // The policy's history shrinks too.
-            _ => self.policy.bytes(),
+        let taken = match self.may_fill_up() {
+            true if self.is_out_of_addresses() => return false,
+            true => self.kept_bytes(),
+            false if self.is_shrinking() => 0, // The policy's history shrinks too.
+            false => self.policy.bytes(),
         };
         taken.saturating_add(size) <= self.memory_bytes_max
     }
 
-    /// Returns the unused part of the budget in bytes, which is negative beyond it. Returns `None`
+    /// Returns the part of the budget beside `kept_bytes`, which is negative beyond it. Returns `None`
     /// if the store is out of addresses.
     #[doc(hidden)]
     pub fn bytes_free(&self) -> Option<i128> {
-        let free = i128::from(self.memory_bytes_max) - i128::from(self.bytes_used());
-        (!self.arena.is_out_of_addresses()).then_some(free)
+        let free = i128::from(self.memory_bytes_max) - i128::from(self.kept_bytes());
+        (!self.is_out_of_addresses()).then_some(free)
+    }
+
+    /// Returns whether a store that `may_fill_up` has no address for another item, and cannot evict for one.
+    pub(super) fn is_out_of_addresses(&self) -> bool {
+        self.arena.is_out_of_addresses() && !(self.spares_keys() && self.arena.resident_len() != 0)
     }
 
     /// Returns the memory of an item in a `MemoryOnly` store, without spare capacity, in bytes.

@@ -14,6 +14,8 @@ use crate::bugs::{Bug, planted};
 use crate::index::{ItemAddress, Tag, hash};
 
 const LARGE_TABLE_BYTES: usize = 256 * 1024;
+/// One request moves at most this many items to `Queue::Spared`, and leaves the rest to `shrink_step`.
+pub(super) const SPARED_MOVES_MAX: usize = 2_048;
 
 impl Store {
     pub(super) fn hash(&self, key: &[u8]) -> u64 {
@@ -63,7 +65,7 @@ impl Store {
             Queue::Keys | Queue::Volatile => {
                 Value::Log(header.pointer.location, header.pointer.operation)
             }
-            Queue::Young | Queue::Main => Value::Memory(header.value(item)),
+            Queue::Young | Queue::Main | Queue::Spared => Value::Memory(header.value(item)),
         };
         let Header { version, expires_at_ms, value_size, .. } = header;
         (Found { version, expires_at_ms, value, size: value_size }, header.value_type)
@@ -78,12 +80,20 @@ impl Store {
 
     /// Reports a lookup of a sampled key to the `auto` policy.
     pub(super) fn record_sampled_lookup(&mut self, hash: u64, address: Option<ItemAddress>) {
+        if address.is_some_and(|address| self.arena.queue(address) == Queue::Spared) {
+            return;
+        }
         let resident = address.filter(|address| self.arena.queue(*address).has_values());
         let size = resident.map(|address| self.header(address).item_size(self.tier, true) as u32);
         // With `evict_some`, a full store can be far below its budget.
         let capacity =
             if self.has_evicted_early { self.bytes_used() } else { self.memory_bytes_max };
-        self.policy.record_lookup(hash, size, self.arena.resident_len(), capacity);
+        self.policy.record_lookup(
+            hash,
+            size,
+            self.arena.resident_len(),
+            self.without_spared(capacity),
+        );
     }
 
     /// Inserts a key, or replaces its item at `old`, and then evicts down to the budget.
@@ -184,7 +194,7 @@ impl Store {
         }
         let old_queue = self.arena.queue(address);
         let queue = match (old_queue, value.is_some()) {
-            (Queue::Young | Queue::Main, true) => old_queue,
+            (Queue::Young | Queue::Main, true) if !self.spares(header.expires_at_ms) => old_queue,
             (_, is_resident) => self.queue_for(hash, &header, is_resident),
         };
         // The same version at a new location was moved by compaction, which is not a use.
@@ -235,13 +245,14 @@ impl Store {
     fn queue_for(&mut self, hash: u64, header: &Header, is_resident: bool) -> Queue {
         if !is_resident {
             return Queue::without_value(header);
+        } else if self.spares(header.expires_at_ms) {
+            return Queue::Spared;
         }
         self.policy.admit(hash, self.arena.resident_len())
     }
 
     fn sizes(&self) -> QueueSizes {
-        let bytes = |queue| self.arena.bytes(queue) + self.tables.bytes_in(queue);
-        QueueSizes { young: bytes(Queue::Young), main: bytes(Queue::Main) }
+        QueueSizes { young: self.queue_bytes(Queue::Young), main: self.queue_bytes(Queue::Main) }
     }
 
     fn add_deadline(&mut self, slot: u16, tag: Tag, expires_at_ms: u64) {
@@ -325,7 +336,12 @@ impl Store {
     /// Evicts until the store is within `enforced_bytes_max` or nothing more can be evicted.
     pub(super) fn evict(&mut self) {
         let mut chances = CHANCES_MAX;
+        let spared_len_max = self.arena.len(Queue::Spared) + SPARED_MOVES_MAX;
         while self.is_over_budget() {
+            if spared_len_max <= self.arena.len(Queue::Spared) {
+                self.enforced_bytes_max = self.enforced_bytes_max.max(self.bytes_used());
+                return;
+            }
             if self.is_fragmented(DEAD_PARTS_MIN) && self.compact(USUAL) {
                 continue;
             }
@@ -349,8 +365,14 @@ impl Store {
             return Some(0);
         } else if self.eviction == Eviction::None && self.tier == Tier::MemoryOnly {
             return None; // `fits` refuses writes instead.
+        } else if let Some((slot, tag, address)) = self.expiring_first() {
+            let size = self.header(address).data_size() as usize;
+            if !self.drop_flushed_at(address) {
+                self.evict_item(slot, tag, address);
+            }
+            return Some(size);
         }
-        let next = self.policy.next(self.sizes(), self.memory_bytes_max);
+        let next = self.policy.next(self.sizes(), self.without_spared(self.memory_bytes_max));
         let other = if next == Queue::Main { Queue::Young } else { Queue::Main };
         let mut address = self.candidate(next).or_else(|| self.candidate(other))?;
         let mut rival = None;
@@ -359,7 +381,8 @@ impl Store {
             && let Some(main) = self.arena.oldest(Queue::Main)
         {
             rival = Some(self.hash(self.key(main)));
-            if 0 < self.header(main).usage {
+            let Header { usage, expires_at_ms, .. } = self.header(main);
+            if 0 < usage || self.spares(expires_at_ms) {
                 // Process Main's oldest item first, because the rival must be an unused item.
                 address = main;
             }
@@ -367,10 +390,16 @@ impl Store {
         let queue = self.arena.queue(address);
         let key = self.key(address);
         let (hash, slot) = (self.hash(key), (self.slot_of)(key));
-        let Header { usage, key_size, value_size, value_type, .. } = self.header(address);
+        let Header { usage, key_size, value_size, value_type, expires_at_ms, .. } =
+            self.header(address);
         let table =
             value_type.has_chunks().then(|| self.table(self.owned_table_id(address)?)).flatten();
         let table_bytes = table.map_or(0, ChunkTable::bytes) as usize;
+        let size = key_size as usize + value_size as usize + table_bytes;
+        if self.spares(expires_at_ms) {
+            self.requeue(slot, Tag::of(hash), address, Queue::Spared, usage);
+            return Some(size);
+        }
         let decision = match self.policy.examine(queue, usage, hash, rival, ghost_len) {
             Decision::Evict if self.is_protected(address) => Decision::Reinsert(Queue::Main, 0),
             decision => decision,
@@ -383,26 +412,35 @@ impl Store {
                     || self.is_protected(address) =>
             {
                 *chances = chances.saturating_sub(1);
-                let new = self.arena.requeue(address, queue, usage);
-                if table_bytes != 0 {
-                    self.requeue_table(new);
-                }
-                let found = self.index.replace(slot, Tag::of(hash), address, new);
-                assert!(found, "every item is in the index");
+                self.requeue(slot, Tag::of(hash), address, queue, usage);
             }
             Decision::Reinsert(..) | Decision::Evict => {
-                self.stats.evicted += 1;
-                match self.tier {
-                    Tier::MemoryOnly => {
-                        self.notify_evicted(address);
-                        self.notify_removed(address, Removal::Evicted);
-                        self.drop_key(slot, Tag::of(hash), address);
-                    }
-                    Tier::BackedByLog => self.evict_value(slot, Tag::of(hash), address),
-                }
+                self.evict_item(slot, Tag::of(hash), address)
             }
         }
-        Some(key_size as usize + value_size as usize + table_bytes)
+        Some(size)
+    }
+
+    /// Makes an item the newest of a queue.
+    fn requeue(&mut self, slot: u16, tag: Tag, address: ItemAddress, queue: Queue, usage: u8) {
+        let new = self.arena.requeue(address, queue, usage);
+        if self.tables.bytes() != 0 {
+            self.requeue_table(new);
+        }
+        let found = self.index.replace(slot, tag, address, new);
+        assert!(found, "every item is in the index");
+    }
+
+    fn evict_item(&mut self, slot: u16, tag: Tag, address: ItemAddress) {
+        self.stats.evicted += 1;
+        match self.tier {
+            Tier::MemoryOnly => {
+                self.notify_evicted(address);
+                self.notify_removed(address, Removal::Evicted);
+                self.drop_key(slot, tag, address);
+            }
+            Tier::BackedByLog => self.evict_value(slot, tag, address),
+        }
     }
 
     /// Returns the oldest item of a queue, unless it would only be reinserted again and again.
@@ -449,12 +487,12 @@ impl Store {
     }
 
     /// Performs one step of arena compaction if half of the arena is dead, or a smaller part while
-    /// memory is short. With `Eviction::None`, memory counts as short earlier. Returns `false` if
+    /// memory is short. If the store `may_fill_up`, memory counts as short earlier. Returns `false` if
     /// there was nothing to do.
     pub(super) fn compact_step(&mut self) -> bool {
-        let enough = match self.eviction {
-            Eviction::None => self.memory_bytes_max / DEAD_PARTS_MIN * (DEAD_PARTS_MIN - 1),
-            _ => self.enforced_bytes_max,
+        let enough = match self.may_fill_up() {
+            true => self.memory_bytes_max / DEAD_PARTS_MIN * (DEAD_PARTS_MIN - 1),
+            false => self.enforced_bytes_max,
         };
         let is_short = enough < self.bytes_used();
         let parts = if is_short { DEAD_PARTS_MIN } else { 2 };

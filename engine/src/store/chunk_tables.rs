@@ -11,7 +11,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use super::arena::{Queue, rounded, size_class};
+use super::arena::{QUEUES, Queue, rounded, size_class};
 use super::{Evicted, Store, Tier, Value, item};
 use crate::ValueType;
 use crate::index::{ItemAddress, Tag};
@@ -49,8 +49,8 @@ pub(super) struct ChunkTables {
     all: BTreeMap<u64, ChunkTable>,
     open: BTreeSet<u64>,
     bytes: u64,
-    /// The bytes of the tables with roots in `Young` and in `Main`.
-    queue_bytes: [u64; 2],
+    /// The bytes of the tables with roots in each queue.
+    queue_bytes: [u64; QUEUES.len()],
     /// The table whose root is being put. That put does not evict it.
     pub(super) protected: Option<u64>,
 }
@@ -296,6 +296,14 @@ impl ChunkTables {
 
     pub(super) fn get(&self, id: u64) -> Option<&ChunkTable> {
         self.all.get(&id)
+    }
+
+    /// Follows `Arena::append`.
+    pub(super) fn append(&mut self, from: Queue, to: Queue) {
+        for table in self.all.values_mut().filter(|table| table.queue == Some(from)) {
+            table.queue = Some(to);
+        }
+        self.queue_bytes[to as usize] += std::mem::take(&mut self.queue_bytes[from as usize]);
     }
 
     /// Removes all tables. The result frees one chunk at a time.

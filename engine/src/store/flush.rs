@@ -163,7 +163,7 @@ impl Store {
     /// Removes the oldest item of a queue if it is flushed. Returns whether there was one.
     pub(super) fn drop_oldest_flushed(&mut self) -> bool {
         self.flushed.len() != 0
-            && [Queue::Young, Queue::Main].into_iter().any(|queue| {
+            && [Queue::Young, Queue::Main, Queue::Spared].into_iter().any(|queue| {
                 self.arena.oldest(queue).is_some_and(|address| self.drop_flushed_at(address))
             })
     }
@@ -213,7 +213,7 @@ impl Store {
     }
 
     /// Removes an item if it is flushed, and returns whether it was.
-    fn drop_flushed_at(&mut self, address: ItemAddress) -> bool {
+    pub(super) fn drop_flushed_at(&mut self, address: ItemAddress) -> bool {
         let key = self.key(address);
         let slot = (self.slot_of)(key);
         let is_flushed = self.is_flushed(slot, address);

@@ -30,6 +30,7 @@ impl Store {
             _ if value_count == 0 => 0,
             Tier::BackedByLog => self.arena.bytes(Queue::Young) + self.arena.bytes(Queue::Main),
             Tier::MemoryOnly if self.eviction == Eviction::None => 0,
+            Tier::MemoryOnly if self.spares_keys() => bytes - self.kept_bytes(),
             Tier::MemoryOnly => bytes - self.reserved_bytes,
         };
         Usage {

@@ -6,7 +6,7 @@
 use std::path::{Path, PathBuf};
 
 use evenkeel_engine::disk::Backend;
-use evenkeel_engine::store;
+use evenkeel_engine::store::EvictionPolicy;
 use evenkeel_gateway::limits::{Limits, OUTPUT_SIZE_MIN, TOTAL_SIZE_MIN};
 use evenkeel_node::api::keyspace_limits::TTL_JITTER_PERCENT_MAX;
 use evenkeel_node::command::REPLY_SIZE_MAX;
@@ -189,11 +189,11 @@ pub(crate) struct CacheKeyspace {
     pub disk_write_rate_max: ByteSize,
 }
 
-/// See `evenkeel_engine::store::Eviction`. The aliases are the values of `maxmemory-policy`.
+/// See `EvictionPolicy`. The aliases are the values of `maxmemory-policy`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Eviction {
-    #[serde(alias = "allkeys-fifo")]
+    #[serde(alias = "allkeys-fifo", alias = "allkeys-random")]
     Fifo,
     #[serde(alias = "allkeys-lru")]
     Lru,
@@ -205,18 +205,20 @@ pub(crate) enum Eviction {
     None,
     #[serde(alias = "allkeys-auto")]
     Auto,
+    #[serde(alias = "volatile-random")]
+    VolatileFifo,
+    VolatileLru,
+    VolatileLfu,
+    #[serde(rename = "volatile-s3-fifo")]
+    VolatileS3Fifo,
+    VolatileAuto,
+    VolatileTtl,
 }
 
-impl From<Eviction> for store::Eviction {
-    fn from(eviction: Eviction) -> store::Eviction {
-        match eviction {
-            Eviction::Fifo => store::Eviction::Fifo,
-            Eviction::Lru => store::Eviction::Lru,
-            Eviction::Lfu => store::Eviction::Lfu,
-            Eviction::S3Fifo => store::Eviction::S3Fifo,
-            Eviction::None => store::Eviction::None,
-            Eviction::Auto => store::Eviction::Auto,
-        }
+impl Eviction {
+    pub(crate) fn policy(self) -> EvictionPolicy {
+        let name = yaml_serde::to_value(self).expect("a variant serializes to its name");
+        name.as_str().and_then(EvictionPolicy::named).expect("the engine has the same names")
     }
 }
 
@@ -224,7 +226,7 @@ impl From<Eviction> for store::Eviction {
 /// configuration file accepts.
 pub(crate) fn eviction_policy(text: &str) -> Result<String, String> {
     let policy = Eviction::deserialize(Lenient(text.into())).map_err(|error| error.to_string())?;
-    Ok(store::Eviction::from(policy).name().to_owned())
+    Ok(policy.policy().name().to_owned())
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
@@ -431,6 +433,10 @@ impl Config {
             ))
         })?;
         self.check_numbers()?;
+        ensure(!self.keyspaces.default.eviction.policy().spares_keys(), || {
+            "a `volatile-*` policy does not apply to `keyspaces.default`, which evicts no key"
+                .to_owned()
+        })?;
         self.keyspaces.declared.check()?;
         self.log.check()?;
         self.check_nodes()?;

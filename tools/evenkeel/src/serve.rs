@@ -205,6 +205,7 @@ async fn start(
     options.cache_disk = cache_disk(config, encryption.as_ref())?;
     options.default_ttls_ms =
         [config.keyspaces.default.default_ttl.0, config.keyspaces.cache.default_ttl.0];
+    options.cache_policy = Some(config.keyspaces.cache.eviction.policy());
     options.memory_pool_bytes = config.memory_pool_bytes();
     options.profile = config.node.profile();
     options.join.clone_from(&config.cluster.join);
@@ -350,11 +351,11 @@ fn node_config(config: &Config, encryption: Option<Encryption>) -> NodeConfig {
             Mode::Redirect => ClusterMode::Redirect,
         },
         default_memory_bytes,
-        default_eviction: config.keyspaces.default.eviction.into(),
+        default_eviction: config.keyspaces.default.eviction.policy().eviction(),
         default_ttl_jitter_percent: config.keyspaces.default.ttl_jitter_percent,
         default_ordered: config.keyspaces.default.ordered,
         cache_memory_bytes,
-        cache_eviction: config.keyspaces.cache.eviction.into(),
+        cache_eviction: config.keyspaces.cache.eviction.policy().eviction(),
         cache_ttl_jitter_percent: config.keyspaces.cache.ttl_jitter_percent,
         cache_ordered: config.keyspaces.cache.ordered,
         timing: Default::default(),

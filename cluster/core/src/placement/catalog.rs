@@ -104,6 +104,9 @@ pub const VERSION_ONE_FAILURE: u32 = 5;
 /// in which other keyspaces can have TTL jitter and an ordered index.
 #[doc(hidden)]
 pub const VERSION_SETTINGS: u32 = 5;
+/// The first cluster version whose nodes send their clients' commands to `MONITOR`.
+#[doc(hidden)]
+pub const VERSION_MONITOR: u32 = 5;
 /// The highest cluster version that this release supports.
 pub const VERSION_SUPPORTED: u32 = 5;
 
@@ -413,7 +416,9 @@ impl Catalog {
             profile.validate()?;
         }
         self.rebalancing.validate(map)?;
-        self.built_in.iter().try_for_each(|altered| altered.validate(self.version))?;
+        for (altered, mode) in self.built_in.iter().zip(built_in::BUILT_IN_MODES) {
+            altered.validate(mode, self.version)?;
+        }
         if self.version < VERSION_REDIS_PORT && self.redis_state != RedisState::default() {
             return Err(CatalogError::VersionTooLow { needed: VERSION_REDIS_PORT }.into());
         }
@@ -491,7 +496,7 @@ impl KeyspaceEntry {
         }
         self.validate_ranges(&map.catalog)?;
         options::check_ttls(self.default_ttl_ms, self.ttl_jitter_percent.into())?;
-        options::check_eviction(&self.eviction)?;
+        options::check_eviction(&self.eviction, self.mode, map.catalog.version)?;
         if self.shards.is_empty() != (self.mode == Mode::Local)
             || usize::from(SHARD_COUNT_MAX) < self.shards.len()
         {

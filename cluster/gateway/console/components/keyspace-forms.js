@@ -15,7 +15,12 @@ const MODES = {
   "multi-master": "Durable, and writable during a partition. Writes can conflict.",
   local: "In memory and separate on each node. For values that never change.",
 };
-const EVICTION_POLICIES = ["s3-fifo", "lru", "lfu", "fifo", "auto", "none"];
+const EVICTING = ["s3-fifo", "lru", "lfu", "fifo", "auto"];
+const EVICTION_POLICIES = [
+  ...EVICTING,
+  "none",
+  ...[...EVICTING, "ttl"].map((policy) => `volatile-${policy}`),
+];
 const SHARDED = ["paxos", "raft", "primary-replica", "multi-master"];
 const HASH_PARTITIONERS = ["slots", "ring"];
 
@@ -196,7 +201,12 @@ function settings(partitioner, keyspace) {
       read: () => ttl.read() ?? 0,
     },
     jitterSetting(keyspace),
-    choice("eviction", "Eviction policy", EVICTION_POLICIES, "What leaves memory when it is full."),
+    choice(
+      "eviction",
+      "Eviction policy",
+      EVICTION_POLICIES,
+      "What leaves memory when it is full. In a cache, volatile-* spares the keys without a TTL.",
+    ),
     orderSetting(),
     {
       ...choice(

@@ -79,7 +79,7 @@ pub(crate) struct KeyspaceSettings {
     /// The memory budget on each node, or 0 to share the node's memory with other keyspaces.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) memory_max_bytes: Option<u64>,
-    /// `fifo`, `lru`, `lfu`, `s3-fifo`, `auto` or `none`.
+    /// `fifo`, `lru`, `lfu`, `s3-fifo`, `auto` or `none`. With the prefix `volatile-`, or with `volatile-ttl`, a cache spares the keys without a TTL.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) eviction: Option<String>,
     /// The TTL of a key that is written without one, or 0 for none.

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use evenkeel_wire::arguments::Arguments;
 use evenkeel_wire::reply::Reply;
 
-use super::{CommandContext, redis_port};
+use super::{CommandContext, config};
 use crate::security::{Access, Permission};
 use crate::service::Service;
 use crate::telemetry::info::{self, InfoData};
@@ -36,12 +36,10 @@ pub(super) fn sections<S: Service>(ctx: &CommandContext<'_, S>) -> Vec<Bytes> {
 pub(super) fn execute<S: Service>(ctx: &CommandContext<'_, S>) -> Reply {
     let sections = sections(ctx);
     let sections = sections.iter().map(|name| &name[..]);
-    let Some(first_database) = ctx.shared.cluster_database(ctx.client, ctx.session.keyspace) else {
-        return topology::text(ctx.shared.info(sections));
-    };
+    let first_database = ctx.shared.cluster_database(ctx.client, ctx.session.keyspace).unwrap_or(0);
     topology::text(ctx.shared.with_info_data(|data| {
-        let keyspace = data.keyspaces.iter().find(|it| it.number == first_database);
-        let policy_name = &redis_port::policy_name(keyspace);
+        let selected = config::selected_policy(ctx, data.keyspaces);
+        let policy_name = selected.as_deref().unwrap_or(data.policy_name);
         let leases = data.leases.clone();
         info::info(&InfoData { first_database, policy_name, leases, ..*data }, sections)
     }))

@@ -69,11 +69,10 @@ pub(crate) fn execute<S: Service>(
             let environment = environment(shared, &databases(&node, &first.name));
             Outcome::Reply(config::get(&settings, &environment, &Vec::from_iter(patterns.iter())))
         }
-        Command::Config(ConfigCommand::Set { pairs })
-            if pairs.iter().any(|(name, _)| is_shared(name)) =>
-        {
-            ctx.session.is_barrier_pending = true;
-            ctx.defer(set_config(Rc::clone(shared), node, ctx.arguments.to_bytes().split_off(2)))
+        Command::Config(ConfigCommand::Set { .. }) => {
+            let keyspaces =
+                Vec::from_iter(databases(&node, &first.name).into_iter().map(|it| it.1));
+            config::set(ctx, &keyspaces, KeyspaceInfo::total_budget(&keyspaces))
         }
         _ => return None,
     })
@@ -169,23 +168,4 @@ async fn count_keys(node: &Rc<Node>, own_name: &str, keyspace: &mut KeyspaceInfo
         status.volatile_keys = status.volatile_keys.saturating_mul(count) / status.keys.max(1);
         status.keys = count;
     }
-}
-
-/// Returns whether a parameter holds for this port on all nodes.
-fn is_shared(name: &[u8]) -> bool {
-    name.eq_ignore_ascii_case(b"notify-keyspace-events")
-}
-
-/// Sets no parameter unless all are valid.
-async fn set_config<S: Service>(shared: Rc<Shared<S>>, node: Rc<Node>, words: Vec<Bytes>) -> Reply {
-    let mut pairs = Vec::from_iter(words.chunks_exact(2).map(|pair| (&pair[0][..], &pair[1][..])));
-    let mut checked = shared.settings.borrow().clone();
-    if let Err(error) = settings::set(&mut checked, &pairs) {
-        return Reply::error(format!("ERR {error}"));
-    }
-    if let Err(error) = node.set_redis_notifications(&checked.notifications.to_string()).await {
-        return error.into();
-    }
-    pairs.retain(|(name, _)| !is_shared(name));
-    config::set(&shared, &pairs)
 }

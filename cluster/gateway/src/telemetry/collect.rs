@@ -2,17 +2,12 @@
 
 use evenkeel_runtime::clock;
 
-use super::info::{self, InfoData};
+use super::info::InfoData;
 use crate::service::Service;
 use crate::settings;
 use crate::shared::Shared;
 
 impl<S: Service> Shared<S> {
-    /// Returns the text of `INFO`.
-    pub(crate) fn info<'a>(&self, sections: impl Iterator<Item = &'a [u8]> + Clone) -> String {
-        self.with_info_data(|data| info::info(data, sections))
-    }
-
     /// Collects the inputs of `INFO` and `/metrics`, and passes them to `format`.
     pub(crate) fn with_info_data<T>(&self, format: impl FnOnce(&InfoData<'_>) -> T) -> T {
         let now_us = clock::monotonic_us();

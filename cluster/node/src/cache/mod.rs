@@ -125,9 +125,10 @@ impl LocalCache {
         let mut store = Store::new(StoreOptions {
             tier: Tier::MemoryOnly,
             memory_bytes_max: context.settings().memory_bytes_max(&settings),
-            eviction: settings.eviction,
+            eviction: settings.eviction.eviction(),
             slot_of: slots::slot,
         });
+        store.set_eviction_policy(settings.eviction);
         if settings.is_ordered {
             store.enable_ordered_index();
         }
@@ -249,7 +250,7 @@ impl LocalCache {
         );
     }
 
-    /// Like `put`, for a replica: without eviction, the key is stored even beyond the budget.
+    /// Like `put`, for a replica: a key that must not be evicted is stored even beyond the budget.
     /// Returns `false` if that failed; see `Store::put_beyond_budget`.
     #[inline]
     pub(crate) fn put_copy(

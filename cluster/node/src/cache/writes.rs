@@ -24,10 +24,10 @@ impl LocalCache {
         may_add: impl Fn() -> bool,
     ) -> Result<(), Reply> {
         // Consumers may exceed the budget by a quarter, because they are what frees it.
-        let has_margin = |store: &Store| store.bytes_used() / 5 * 4 < store.memory_bytes_max();
+        let has_margin = |store: &Store| store.kept_bytes() / 5 * 4 < store.memory_bytes_max();
         if !tables.is_empty() {
-            let has_space = store.eviction() != Eviction::None
-                && tables.size_max(store, writes) <= store.table_bytes_max();
+            let has_space =
+                !store.may_fill_up() && tables.size_max(store, writes) <= store.table_bytes_max();
             return if has_space || !may_add() && has_margin(store) {
                 Ok(())
             } else {
@@ -36,7 +36,7 @@ impl LocalCache {
         }
         if let Some(size) = too_large(store, writes) {
             store.reclaim(memory_needed(writes));
-            let is_exempt = store.eviction() == Eviction::None && !may_add() && has_margin(store);
+            let is_exempt = store.may_fill_up() && !may_add() && has_margin(store);
             if !is_exempt && too_large(store, writes).is_some() && !only_shrink(store, writes) {
                 return Err(self.out_of_memory(store, size));
             }
@@ -51,7 +51,7 @@ impl LocalCache {
         writes: &[Update<'_>],
         tables: &TableWrites,
     ) -> Result<(), Reply> {
-        let refused_size = if store.eviction() == Eviction::None {
+        let refused_size = if store.may_fill_up() {
             (0 < growth(store, writes, tables) && !fit_in_place(store, writes, tables)).then_some(0)
         } else {
             let sizes = tables.sizes(store, writes);
@@ -128,6 +128,11 @@ impl LocalCache {
                  limited to {memory_bytes_max} bytes (`{budget}`) and eviction is disabled \
                  (`{eviction}`)"
             )),
+            _ if store.may_fill_up() => ErrorKind::OutOfMemory.reply(format_args!(
+                "command not allowed when used memory > 'maxmemory': the keyspace `{name}` is \
+                 limited to {memory_bytes_max} bytes (`{budget}`) and evicts no key without a TTL \
+                 (`{eviction}`)"
+            )),
             _ => ErrorKind::OutOfMemory.reply(format_args!(
                 "the key and value ({size} bytes) do not fit the keyspace `{name}`, which is \
                  limited to {memory_bytes_max} bytes (`{budget}`)"
@@ -136,36 +141,38 @@ impl LocalCache {
     }
 }
 
-/// Returns whether a keyspace without eviction has space for a transaction's writes once it has
+/// Returns whether a keyspace that may fill up has space for a transaction's writes once it has
 /// freed the values that they replace. The writes of one key are adjacent.
 pub(super) fn fit_in_place(store: &mut Store, writes: &[Update<'_>], tables: &TableWrites) -> bool {
     let growth = growth(store, writes, tables);
     // The index may have to grow too.
     let needed = growth + if 0 < growth { Store::item_size_max(0, 0).into() } else { 0 };
-    let Some(free) = store.bytes_free().filter(|_| store.eviction() == Eviction::None) else {
+    let Some(free) = store.bytes_free().filter(|_| store.may_fill_up()) else {
         return false;
     };
     store.reclaim((needed - free).max(0) as u64);
     store.bytes_free().is_some_and(|free| needed <= free)
 }
 
-/// Returns by how many bytes the writes change the memory in use.
+/// Returns by how many bytes the writes change the memory that eviction cannot free, if it must
+/// not free the written keys.
 fn growth(store: &Store, writes: &[Update<'_>], tables: &TableWrites) -> i128 {
     let growth_of = |Update { key, value, expires_at_ms, .. }: &Update<'_>| {
         let new =
             value.as_ref().map_or(0, |value| Store::item_size(key, value.len(), *expires_at_ms));
-        let found = store.peek(slots::slot(key), key);
-        let old =
-            found.map_or(0, |old| Store::item_size(key, old.size as usize, old.expires_at_ms));
-        i128::from(new) - i128::from(old + table_size(store, key))
+        let kept = store.peek(slots::slot(key), key).filter(|old| store.keeps(old.expires_at_ms));
+        let old = kept.map_or(0, |old| {
+            Store::item_size(key, old.size as usize, old.expires_at_ms) + table_size(store, key)
+        });
+        i128::from(new) - i128::from(old)
     };
     let last_writes = writes.chunk_by(|one, other| one.key == other.key).filter_map(<[_]>::last);
     let new_tables = tables.sizes(store, writes).into_iter().map(|(_, new)| i128::from(new));
     last_writes.filter(is_of_key).map(growth_of).chain(new_tables).sum()
 }
 
-/// Returns the size of the writes that do not fit, or `None` if all fit. Without an eviction
-/// policy, they must all fit into the free part of the budget.
+/// Returns the size of the writes that do not fit, or `None` if all fit. They must all fit
+/// beside the keys that are not evicted.
 fn too_large(store: &Store, writes: &[Update<'_>]) -> Option<usize> {
     let puts = puts(writes);
     if let Some((key_size, value_size)) =
@@ -173,8 +180,8 @@ fn too_large(store: &Store, writes: &[Update<'_>]) -> Option<usize> {
     {
         return Some(key_size + value_size);
     }
-    let free = store.memory_bytes_max().saturating_sub(store.bytes_used());
-    let fits = store.eviction() != Eviction::None || memory_needed(writes) <= free;
+    let free = store.memory_bytes_max().saturating_sub(store.kept_bytes());
+    let fits = !store.may_fill_up() || memory_needed(writes) <= free;
     (!fits).then(|| puts.map(|(key_size, value_size)| key_size + value_size).sum())
 }
 
@@ -201,7 +208,7 @@ fn only_shrink(store: &Store, writes: &[Update<'_>]) -> bool {
                 && value.len() < size_before(&it.key) + table_size(store, &it.key) as usize
         })
     };
-    store.eviction() == Eviction::None && writes.iter().filter(is_of_key).all(shrinks)
+    store.may_fill_up() && writes.iter().filter(is_of_key).all(shrinks)
 }
 
 fn table_size(store: &Store, key: &[u8]) -> u64 {

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 pub use evenkeel_core::placement::catalog::NodeProfile;
-use evenkeel_engine::store::Eviction;
+use evenkeel_engine::store::{Eviction, EvictionPolicy};
 
 pub use self::endpoint::Endpoint;
 pub(crate) use self::endpoint::Lookup;
@@ -103,6 +103,9 @@ pub struct StartOptions {
     pub default_ttls_ms: [u64; 2],
     /// The memory of all keyspaces together, in bytes. With it, a budget of 0 in `NodeConfig` means none.
     pub memory_pool_bytes: Option<u64>,
+    /// Replaces `NodeConfig::cache_eviction`, which cannot name a policy that spares keys.
+    #[doc(hidden)]
+    pub cache_policy: Option<EvictionPolicy>,
 }
 
 /// Which pipelined reads and writes of a connection wait for each other.

@@ -8,7 +8,8 @@ use evenkeel_core::placement::catalog::plan::MEMORY_BYTES_DEFAULT;
 use evenkeel_core::placement::catalog::{
     Catalog, KeyspaceEntry, KeyspaceId, MEMORY_AUTO, Mode, Partitioner,
 };
-use evenkeel_engine::store::{Eviction, Store};
+use evenkeel_core::planted::PlantedBug;
+use evenkeel_engine::store::{EvictionPolicy, Store};
 
 use super::DEFAULT_ID;
 use crate::config::NodeConfig;
@@ -18,7 +19,7 @@ use crate::config::NodeConfig;
 pub(crate) struct KeyspaceSettings {
     /// The keyspace's own memory budget in bytes.
     pub(crate) budget: Option<u64>,
-    pub(crate) eviction: Eviction,
+    pub(crate) eviction: EvictionPolicy,
     pub(crate) ttls: TtlSettings,
     pub(crate) is_ordered: bool,
     is_multi_master: bool,
@@ -77,14 +78,14 @@ impl SettingsTable {
             |bytes| if pool_bytes.is_some() { budget_of(bytes) } else { Some(bytes) };
         let default = KeyspaceSettings {
             budget: configured_budget(config.default_memory_bytes),
-            eviction: config.default_eviction,
+            eviction: config.default_eviction.into(),
             ttls: TtlSettings { default_ms: 0, jitter_percent: config.default_ttl_jitter_percent },
             is_ordered: config.default_ordered,
             is_multi_master: false,
         };
         let cache = KeyspaceSettings {
             budget: configured_budget(config.cache_memory_bytes),
-            eviction: config.cache_eviction,
+            eviction: config.cache_eviction.into(),
             ttls: TtlSettings { default_ms: 0, jitter_percent: config.cache_ttl_jitter_percent },
             is_ordered: config.cache_ordered,
             is_multi_master: false,
@@ -129,7 +130,7 @@ impl SettingsTable {
 
     /// Gives a store its policy and its budget, which the memory pool may lower. A periodic task evicts any excess.
     pub(crate) fn apply(&self, settings: &KeyspaceSettings, store: &mut Store) {
-        store.set_eviction(settings.eviction);
+        store.set_eviction_policy(settings.eviction);
         let bytes = self.memory_bytes_max(settings);
         let is_left_to_pool = self.pool_bytes.is_some() && settings.budget.is_none();
         if !is_left_to_pool && bytes != store.memory_bytes_max() {
@@ -178,6 +179,10 @@ fn budget_of(bytes: u64) -> Option<u64> {
 }
 
 /// The name was checked before it entered the catalog.
-fn eviction_named(name: &str) -> Eviction {
-    Eviction::ALL.iter().copied().find(|policy| policy.name() == name).unwrap_or_default()
+fn eviction_named(name: &str) -> EvictionPolicy {
+    let policy = EvictionPolicy::named(name).unwrap_or_default();
+    if policy.spares_keys() && PlantedBug::SparedKeyEvicted.is_planted() {
+        return policy.eviction().into();
+    }
+    policy
 }

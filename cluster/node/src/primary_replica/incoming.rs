@@ -22,6 +22,8 @@ pub(super) struct Incoming {
     copies: BTreeMap<u64, u16>,
     /// The tables that the current batch has changed and that this node lacks.
     missing: BTreeSet<u64>,
+    /// One of them belongs to a key that must not be evicted.
+    lacks_kept_table: bool,
     /// The parts of each shard's large write.
     parts: BTreeMap<u16, Vec<Vec<u8>>>,
     /// The keys of each shard that each prepared transaction writes.
@@ -77,8 +79,9 @@ impl Incoming {
     }
 
     /// Returns whether a root with this id may be stored.
-    pub(super) fn accepts_root(&mut self, store: &mut Store, id: u64) -> bool {
+    pub(super) fn accepts_root(&mut self, store: &mut Store, id: u64, expires_at_ms: u64) -> bool {
         let is_open = store.opened_table(id).is_some();
+        self.lacks_kept_table |= !is_open && store.keeps(expires_at_ms);
         self.missing.extend((!is_open).then_some(id));
         is_open && !self.copies.contains_key(&id) || PlantedBug::RootWithoutTable.is_planted()
     }
@@ -106,6 +109,10 @@ impl Incoming {
         self.marks.remove(&(shard, transaction));
     }
 
+    pub(super) fn lacks_kept_table(&self) -> bool {
+        self.lacks_kept_table
+    }
+
     /// Frees the tables that got no root, and returns those of which a copy is needed.
     pub(super) fn end_batch(&mut self, store: &mut Store) -> Vec<u64> {
         let unused = Vec::from_iter(store.open_tables().filter(|id| !self.copies.contains_key(id)));
@@ -113,6 +120,7 @@ impl Incoming {
         if !self.copies.is_empty() {
             store.evict_to_budget();
         }
+        self.lacks_kept_table = false;
         std::mem::take(&mut self.missing)
             .into_iter()
             .filter(|id| store.table(*id).is_none())

@@ -10,7 +10,7 @@ use evenkeel_core::placement::catalog::{Acks, KeyspaceEntry, KeyspaceId, ShardId
 use evenkeel_core::placement::slots::SLOT_COUNT;
 use evenkeel_core::planted::PlantedBug;
 use evenkeel_engine::ValueType;
-use evenkeel_engine::store::{ChunkTable, Eviction, Rank, Value};
+use evenkeel_engine::store::{ChunkTable, Rank, Value};
 use evenkeel_wire::peer::primary_replica::{MissingTables, TableChange};
 
 use super::across_shards::{Decisions, Intents, Participations};
@@ -264,7 +264,7 @@ impl Keyspace {
         }
     }
 
-    /// Stores a key that the primary sent. Without eviction it is kept even beyond the budget,
+    /// Stores a key that the primary sent. If it must not be evicted, it is kept even beyond the budget,
     /// because the primary has accepted it. Returns `false` if that failed.
     pub(super) fn put(
         &self,
@@ -274,7 +274,7 @@ impl Keyspace {
         expires_at_ms: u64,
     ) -> bool {
         if let Some(id) = ChunkTable::id_in(value.0, value.1)
-            && !self.incoming().accepts_root(&mut self.cache.store_mut(), id)
+            && !self.incoming().accepts_root(&mut self.cache.store_mut(), id, expires_at_ms)
         {
             self.cache.store_mut().remove(slot, key);
             return true;
@@ -292,10 +292,13 @@ impl Keyspace {
     /// See `Incoming::end_batch`.
     pub(super) fn end_batch(&self) -> MissingTables {
         let store = &mut *self.cache.store_mut();
+        let lacks_kept_table = self.incoming().lacks_kept_table();
         let (ids, budget) = (self.incoming().end_batch(store), store.memory_bytes_max());
-        let bytes_max = match store.eviction() {
-            Eviction::None => u64::MAX,
-            _ => budget.saturating_sub(store.bytes_used()).saturating_add(budget / REPAIR_PARTS),
+        let bytes_max = match lacks_kept_table {
+            true => u64::MAX,
+            false => {
+                budget.saturating_sub(store.bytes_used()).saturating_add(budget / REPAIR_PARTS)
+            }
         };
         MissingTables { keyspace: self.id.0.into(), ids, bytes_max }
     }

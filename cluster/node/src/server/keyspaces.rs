@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use evenkeel_core::placement::VOTER_COUNT_WANTED;
 use evenkeel_core::placement::catalog::{KeyspaceEntry, Partitioner, Shard, ShardId};
-use evenkeel_engine::store::Store;
+use evenkeel_engine::store::{Eviction, Store};
 use evenkeel_wire::error::{ErrorKind, RequestError};
 use evenkeel_wire::reply::Reply;
 use futures_util::future::join_all;
@@ -96,6 +96,16 @@ impl Node {
         change: KeyspaceChange,
     ) -> Result<(), RequestError> {
         self.admin.change_keyspace(&change).await
+    }
+
+    /// Like `change_keyspace`, for the same change of several keyspaces, one after another.
+    #[doc(hidden)]
+    pub async fn alter_keyspaces(
+        &self,
+        names: &[String],
+        options: &KeyspaceOptions,
+    ) -> Result<(), RequestError> {
+        self.admin.alter_keyspaces(names, options).await
     }
 
     /// At the first start of an initial member, gives an unaltered `shared` its declared settings. If a fixed
@@ -316,8 +326,11 @@ fn keyspace_status(name: &str, store: &Store) -> KeyspaceStatus {
         volatile_keys: store.volatile_len() as u64,
         bytes_used: store.bytes_used(),
         bytes_max: store.memory_bytes_max(),
-        eviction: store.eviction().name(),
-        eviction_now: store.eviction_now().name(),
+        eviction: store.eviction_policy().name(),
+        eviction_now: match store.eviction() {
+            Eviction::Auto => store.eviction_now().name(),
+            _ => store.eviction_policy().name(),
+        },
         hits: stats.hits + stats.hits_log,
         misses: stats.misses,
         evicted: stats.evicted,

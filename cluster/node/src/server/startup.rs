@@ -9,11 +9,12 @@ use std::rc::Rc;
 use evenkeel_core::consensus::{LogIndex, ReplicaId};
 use evenkeel_core::placement::PlacementMap;
 use evenkeel_engine::disk::Disk;
-use evenkeel_engine::store::Store;
+use evenkeel_engine::store::{EvictionPolicy, Store};
 use evenkeel_engine::{DamagedRange, Engine, EngineError, Identity};
 use evenkeel_runtime as runtime;
 use evenkeel_runtime::net::TcpListener;
 
+use crate::api::KEYSPACE_CACHE;
 use crate::cluster::{Bootstrap, bootstrap_node};
 use crate::config::{CacheDisk, NodeConfig, StartOptions};
 use crate::context::{PLACEMENT_GROUP, Shards};
@@ -120,9 +121,7 @@ impl Node {
             options.memory_pool_bytes,
         );
         node.context.set_pipeline_ordering(options.pipeline_ordering);
-        for (number, ms) in (0..).zip(options.default_ttls_ms) {
-            node.context.settings().configure(number, |settings| settings.ttls.default_ms = ms);
-        }
+        node.configure_built_in(options.default_ttls_ms, options.cache_policy);
         if node.storage.engine().free_space() != u64::MAX {
             // The usable free space is unknown until all shards are loaded.
             node.loader.load_all_before_start().await;
@@ -147,6 +146,18 @@ impl Node {
             node.rebalancer.start_tasks();
         }
         Ok(node)
+    }
+
+    /// Applies the settings of `default` and `cache` that `NodeConfig` lacks.
+    fn configure_built_in(&self, default_ttls_ms: [u64; 2], cache_policy: Option<EvictionPolicy>) {
+        let table = self.context.settings();
+        for (number, ms) in (0..).zip(default_ttls_ms) {
+            table.configure(number, |settings| settings.ttls.default_ms = ms);
+        }
+        if let Some(policy) = cache_policy {
+            table.configure(KEYSPACE_CACHE, |settings| settings.eviction = policy);
+            self.cache.apply_settings();
+        }
     }
 }
 

@@ -54,7 +54,7 @@ impl OpenedKeyspace {
         entry: &KeyspaceEntry,
         start: Start,
     ) -> impl Iterator<Item = OpenedKeyspace> + use<> {
-        let (all, eviction) = (Shards::of(entry), KeyspaceSettings::of(entry).eviction);
+        let (all, eviction) = (Shards::of(entry), KeyspaceSettings::of(entry).eviction.eviction());
         let memory_bytes_max = entry.memory_bytes_max / all.by_store().count() as u64;
         all.by_store().map(move |shards| OpenedKeyspace {
             shards,

@@ -195,7 +195,7 @@ impl Storage {
             match id.range {
                 None => self.context.settings().apply(&settings, &mut self.stores.get_mut(id)),
                 // `share_range_budgets` divides the budget.
-                Some(_) => self.stores.get_mut(id).set_eviction(settings.eviction),
+                Some(_) => self.stores.get_mut(id).set_eviction_policy(settings.eviction),
             }
         }
     }

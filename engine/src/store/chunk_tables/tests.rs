@@ -41,7 +41,7 @@ fn edit(table: &mut OpenTable<'_>, model: &mut Chunks, below: &mut impl FnMut(us
 }
 
 fn check(store: &Store, model: &BTreeMap<u8, (u64, Chunks)>) {
-    let mut queue_bytes = [0; 2];
+    let mut queue_bytes = [0; QUEUES.len()];
     for (key, (_, chunks)) in model {
         assert!(store.table_of(0, &[*key]).unwrap().chunks == *chunks);
         let root = store.find(0, Tag::of(store.hash(&[*key])), &[*key]).unwrap();
@@ -54,7 +54,7 @@ fn check(store: &Store, model: &BTreeMap<u8, (u64, Chunks)>) {
         (store.tables.queue_bytes, store.tables.bytes),
         (queue_bytes, queue_bytes.iter().sum())
     );
-    assert!(store.bytes_used() <= BUDGET || store.eviction() == Eviction::None);
+    assert!(store.bytes_used() <= BUDGET || store.may_fill_up());
 }
 
 #[test]
@@ -66,6 +66,15 @@ fn a_table_lasts_as_long_as_its_root() {
             (seed >> 20) as usize % limit
         };
         for step in 1..3000 {
+            if step == 2000 {
+                let name =
+                    if *eviction == Eviction::Fifo { "volatile-ttl" } else { "volatile-lfu" };
+                store.set_eviction_policy(crate::store::EvictionPolicy::named(name).unwrap());
+            } else if step == 2500 {
+                store.set_eviction_policy((*eviction).into());
+                store.set_memory_bytes_max(BUDGET);
+            }
+            model.retain(|key, _| store.peek(0, &[*key]).is_some());
             let (key, verb) = (below(40) as u8, below(30));
             let (id, mut chunks) = model.remove(&key).unwrap_or((step, Chunks::new()));
             match verb {

@@ -129,7 +129,7 @@ impl Shadow {
     fn bytes_in(&mut self, queue: Queue) -> &mut u64 {
         match queue {
             Queue::Young => &mut self.sizes.young,
-            Queue::Main | Queue::Keys | Queue::Volatile => &mut self.sizes.main,
+            Queue::Main | Queue::Keys | Queue::Volatile | Queue::Spared => &mut self.sizes.main,
         }
     }
 }

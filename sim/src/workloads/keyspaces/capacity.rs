@@ -1,8 +1,10 @@
 //! The `capacity` workload: fills a keyspace of the healed cluster until writes are refused. Deletes
 //! must then work and make room. It fills the log if that has a limit, and otherwise the memory.
+//! In a cache, no key without a TTL may be missing then, although others were evicted.
 
 use std::time::Duration;
 
+use evenkeel_engine::store::{Eviction, EvictionPolicy};
 use evenkeel_runtime as runtime;
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
@@ -10,7 +12,7 @@ use evenkeel_wire::reply::Reply;
 use super::draw_settings;
 use super::probe::{self, Probe};
 use crate::random::Random;
-use crate::scenarios::plan::{NamedWorkload, Replication};
+use crate::scenarios::plan::{NamedWorkload, Replication, Setting};
 use crate::simulation::check_phase::SERVE_TIMEOUT;
 use crate::simulation::{World, world};
 
@@ -22,6 +24,9 @@ const REFUSAL_COUNT: u32 = 4;
 const REFUSAL_PAUSE: Duration = Duration::from_millis(500);
 /// No limit in a simulation allows this many batches.
 const BATCH_COUNT_MAX: usize = 2_000;
+/// The keys without a TTL take a third of a cache's budget, and those with one twice the budget.
+const SPARED_COUNT: usize = 7;
+const EVICTABLE_COUNT: usize = 44;
 
 struct Filler<'a> {
     probe: Probe<'a>,
@@ -46,9 +51,10 @@ async fn fill_and_free(world: &World, mode: Replication) -> Result<(), String> {
     let mut random = Random::new(world.plan.seed, WORKLOAD.name());
     let mut settings =
         draw_settings(world, mode, &mut random).with("SHARDS", 1).with("DEFAULT-TTL-MS", 0);
+    let policy = draw_policy(world);
     let (keys_per_batch, key_size, value_size) = match mode {
         Replication::PrimaryReplica => {
-            settings = settings.with("EVICTION", "none").with("MEMORY-MAX", 64 << 10);
+            settings = settings.with("EVICTION", policy.name()).with("MEMORY-MAX", 64 << 10);
             (1, 0, 3_000)
         }
         // A node that is reconfigured may have started without the limit.
@@ -65,6 +71,9 @@ async fn fill_and_free(world: &World, mode: Replication) -> Result<(), String> {
         key_padding: "_".repeat(key_size),
         value: (0..value_size).map(|_| char::from(b'0' + random.below(64) as u8)).collect(),
     };
+    if mode == Replication::PrimaryReplica && policy.spares_keys() {
+        filler.check_spared_keys().await?;
+    }
     let count = filler.fill().await?;
     world.note(&format!(
         "keyspace {KEYSPACE} is full after {count} writes: {}",
@@ -83,7 +92,31 @@ async fn fill_and_free(world: &World, mode: Replication) -> Result<(), String> {
     Ok(())
 }
 
+/// Returns a policy under which a cache fills up.
+fn draw_policy(world: &World) -> EvictionPolicy {
+    let has_volatile = world.plan.knobs.setting(Setting::ClusterVersion).is_none();
+    let mut policies = vec![Eviction::None.into(); 3];
+    policies.extend(EvictionPolicy::all().filter(|policy| has_volatile && policy.spares_keys()));
+    *Random::new(world.plan.seed, "filled policy").pick(&policies)
+}
+
 impl Filler<'_> {
+    /// Writes several budgets of keys with a TTL after a few without one.
+    async fn check_spared_keys(&mut self) -> Result<(), String> {
+        for batch in 0..SPARED_COUNT {
+            self.ask(&self.command("MSET", batch), |_| false).await?;
+        }
+        for number in 0..EVICTABLE_COUNT {
+            self.ask(&format!("SET page:{number} {} EX 3600", self.value), |_| false).await?;
+        }
+        for batch in 0..SPARED_COUNT {
+            if self.ask(&self.command("EXISTS", batch), |_| false).await? != Reply::Integer(1) {
+                return Err(format!("keyspace {KEYSPACE} has evicted a key without a TTL"));
+            }
+        }
+        Ok(())
+    }
+
     /// Returns the number of batches that were sent until the keyspace was full.
     async fn fill(&mut self) -> Result<usize, String> {
         // If only some replicas or keys of a write find no room, its outcome is unknown.

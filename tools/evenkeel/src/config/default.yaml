@@ -128,7 +128,8 @@ keyspaces:
     # Memory budget for keys and values; see keyspaces.default.memory_max.
     memory_max: auto
     # Eviction policy: fifo, lru, lfu, s3-fifo, auto (use the policy with the best hit ratio) or
-    # none (reject writes when memory is full).
+    # none (reject writes when memory is full). The prefix volatile-, as in volatile-lru, spares the
+    # keys without a TTL, and volatile-ttl evicts the keys that expire first.
     eviction: s3-fifo
     # See keyspaces.default.default_ttl.
     default_ttl: none

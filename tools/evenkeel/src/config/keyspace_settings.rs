@@ -81,7 +81,8 @@ pub(crate) struct Alterable {
     /// auto, or 256 MiB without that limit.
     #[arg(long, value_name = "SIZE", value_parser = memory_max)]
     pub memory_max: Option<ByteSize>,
-    /// Eviction policy: fifo, lru, lfu, s3-fifo, auto or none. A new keyspace has s3-fifo.
+    /// Eviction policy: fifo, lru, lfu, s3-fifo, auto or none. A new keyspace has s3-fifo. In a cache, the
+    /// prefix volatile-, as in volatile-lru, or volatile-ttl spares the keys without a TTL.
     #[arg(long, value_name = "POLICY", value_parser = eviction_policy)]
     pub eviction: Option<String>,
     /// TTL of keys that are written without one: seconds, or a duration such as 12h. A new keyspace

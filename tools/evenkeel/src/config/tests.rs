@@ -275,12 +275,13 @@ fn limits_that_would_block_all_clients_are_refused() {
 
 #[test]
 fn other_spellings_give_the_same_configuration() {
-    let spellings: [(&str, &str, &[&str]); 12] = [
+    let spellings: [(&str, &str, &[&str]); 13] = [
         ("cluster.shards", "16", &["'16'", "\" 16\"", "0x10"]),
         ("cluster.mode", "redirect", &["Redirect", "REDIRECT"]),
         ("cluster.request_timeout_ms", "5000", &["5s", "5 S", "5000ms", "'5000'", "5_000"]),
         ("keyspaces.cache.memory_max", "1073741824", &["1gb", "1Gi", "1024 MB", "'1073741824'"]),
         ("keyspaces.cache.eviction", "lru", &["LRU", "allkeys-lru"]),
+        ("keyspaces.cache.eviction", "volatile-fifo", &["Volatile-FIFO", "volatile-random"]),
         ("keyspaces.default.eviction", "none", &["None", "noeviction"]),
         ("keyspaces.cache.ordered", "true", &["yes", "ON", "True", "1", "'true'"]),
         ("keyspaces.cache.ttl_jitter_percent", "10", &["10%"]),
@@ -332,7 +333,8 @@ fn input_without_one_clear_meaning_is_refused_with_its_cause() {
         ("node: { dir: $HOME/data }", "not expanded"),
         ("node: { dir: '' }", "`node.dir` is empty"),
         ("storage: { scrub_interval_hours: 90m }", "not a whole number of hours"),
-        ("keyspaces: { cache: { eviction: volatile-lru } }", "allkeys-lru"),
+        ("keyspaces: { default: { eviction: volatile-lru } }", "evicts no key"),
+        ("keyspaces: { a: { replication: raft, eviction: volatile-ttl } }", "does not apply"),
     ] {
         let error = load(text, &[]).unwrap_err();
         assert!(error.contains(cause), "{error}");
@@ -381,5 +383,14 @@ fn an_invalid_declared_keyspace_is_refused_with_its_cause() {
     ] {
         let error = load(&format!("keyspaces: {{ {keyspaces} }}"), &[]).unwrap_err();
         assert!(error.contains(cause), "{error}");
+    }
+}
+
+#[test]
+fn the_configuration_has_every_eviction_policy_under_both_names() {
+    for policy in evenkeel_engine::store::EvictionPolicy::all() {
+        for name in [policy.name(), &policy.redis_name()] {
+            assert_eq!(super::eviction_policy(name).as_deref(), Ok(policy.name()));
+        }
     }
 }

@@ -9,7 +9,6 @@ use std::convert::Infallible;
 use std::rc::Rc;
 use std::time::Duration;
 
-use evenkeel_engine::store::Eviction;
 use evenkeel_node::api::keyspace_limits::NUMBER_MIN;
 use evenkeel_node::api::{KeyspaceChange, KeyspaceInfo, Mode, SHARED_NAME};
 use evenkeel_node::node::Node;
@@ -39,7 +38,7 @@ pub(super) fn warn_of_altered(node: &Node, config: &Config) {
     {
         let alterable = Alterable {
             memory_max: Some(memory_max),
-            eviction: Some(Eviction::from(eviction).name().to_owned()),
+            eviction: Some(eviction.policy().name().to_owned()),
             default_ttl: Some(default_ttl),
             ttl_jitter_percent: Some(jitter),
             ..Alterable::default()

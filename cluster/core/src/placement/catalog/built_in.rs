@@ -46,12 +46,14 @@ impl AlteredSettings {
         all.into_iter().filter_map(|(name, value)| Some((name, value?))).collect()
     }
 
-    pub(super) fn validate(&self, version: u32) -> Result<(), MapError> {
+    pub(super) fn validate(&self, mode: Mode, version: u32) -> Result<(), MapError> {
         if version < VERSION_SETTINGS && *self != AlteredSettings::default() {
             return Err(CatalogError::VersionTooLow { needed: VERSION_SETTINGS }.into());
         }
         self.memory_bytes_max.map_or(Ok(()), super::options::check_memory)?;
-        self.eviction.as_deref().map_or(Ok(()), super::options::check_eviction)?;
+        if let Some(name) = &self.eviction {
+            super::options::check_eviction(name, mode, version)?;
+        }
         super::options::check_ttls(self.default_ttl_ms(), self.ttl_jitter_percent())
     }
 }
@@ -103,6 +105,6 @@ pub fn alter(
         default_ttl_ms: options.default_ttl_ms.or(old.default_ttl_ms),
         ttl_jitter_percent: options.ttl_jitter_percent.map(u32::from).or(old.ttl_jitter_percent),
     };
-    new.validate(map.catalog().version())?;
+    new.validate(BUILT_IN_MODES[index], map.catalog().version())?;
     Ok(new)
 }

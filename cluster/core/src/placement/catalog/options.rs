@@ -7,8 +7,8 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use super::{
-    Acks, Conflicts, Consistency, DEFAULT_TTL_MS_MAX, MEMORY_AUTO, MEMORY_BYTES_MIN, Mode,
-    Partitioner, TTL_JITTER_PERCENT_MAX, invalid,
+    Acks, CatalogError, Conflicts, Consistency, DEFAULT_TTL_MS_MAX, MEMORY_AUTO, MEMORY_BYTES_MIN,
+    Mode, Partitioner, TTL_JITTER_PERCENT_MAX, VERSION_SETTINGS, invalid,
 };
 use crate::placement::{MapError, NAME_SIZE_MAX};
 
@@ -77,9 +77,15 @@ pub(super) fn check_memory(bytes: u64) -> Result<(), MapError> {
     Ok(())
 }
 
-pub(super) fn check_eviction(name: &str) -> Result<(), MapError> {
+pub(super) fn check_eviction(name: &str, mode: Mode, version: u32) -> Result<(), MapError> {
     if name.is_empty() || NAME_SIZE_MAX < name.len() {
         return Err(invalid("invalid name of an eviction policy"));
+    } else if name.starts_with("volatile-") && mode.is_durable() {
+        return Err(invalid(format!(
+            "`{name}` does not apply to a {mode} keyspace, which evicts no key"
+        )));
+    } else if name.starts_with("volatile-") && version < VERSION_SETTINGS {
+        return Err(CatalogError::VersionTooLow { needed: VERSION_SETTINGS }.into());
     }
     Ok(())
 }

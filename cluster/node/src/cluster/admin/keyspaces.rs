@@ -10,7 +10,7 @@ use evenkeel_core::placement::catalog::{
     Partitioner, SHARED_NAME, ShardId, VERSION_SALT, VERSION_SETTINGS, built_in, printable,
 };
 use evenkeel_core::placement::{MapError, PlacementMap};
-use evenkeel_engine::store::Eviction;
+use evenkeel_engine::store::EvictionPolicy;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::error::{ErrorKind, RequestError};
 
@@ -64,6 +64,24 @@ impl Admin {
                 self.change_catalog(|map| Ok(map.catalog().get(id).map(|_| Change::Drop(id))))
                     .await?;
             }
+        }
+        self.wait_for_spread().await;
+        Ok(())
+    }
+
+    /// See `Node::alter_keyspaces`. If one keyspace refuses the options, none is changed.
+    pub(crate) async fn alter_keyspaces(
+        &self,
+        names: &[String],
+        options: &KeyspaceOptions,
+    ) -> Result<(), RequestError> {
+        self.confirm_map().await?;
+        check_eviction(options)?;
+        for name in names {
+            self.plan_alter(&self.placement.map(), name, options)?;
+        }
+        for name in names {
+            self.change_catalog(|map| self.plan_alter(map, name, options)).await?;
         }
         self.wait_for_spread().await;
         Ok(())
@@ -272,7 +290,7 @@ fn is_same(found: &KeyspaceEntry, planned: &KeyspaceEntry) -> bool {
 }
 
 fn check_eviction(options: &KeyspaceOptions) -> Result<(), RequestError> {
-    let names: Vec<&str> = Eviction::ALL.iter().map(|policy| policy.name()).collect();
+    let names: Vec<&str> = EvictionPolicy::all().map(EvictionPolicy::name).collect();
     match options.eviction.as_deref().filter(|name| !names.contains(name)) {
         None => Ok(()),
         Some(name) => Err(ErrorKind::Rejected.error(format_args!(
