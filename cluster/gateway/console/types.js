@@ -131,6 +131,15 @@
  */
 
 /**
+ * @typedef {object} HotKey
+ * @property {string} keyspace
+ * @property {string} [key]
+ * @property {string} [key_base64]
+ * @property {number} reads
+ * @property {number} writes
+ */
+
+/**
  * @typedef {object} SlowRequest
  * @property {number} id
  * @property {number} ended_at_ms

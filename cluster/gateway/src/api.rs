@@ -32,6 +32,7 @@ pub(crate) mod admin;
 pub(crate) mod auth;
 pub(crate) mod backup;
 pub(crate) mod elements;
+pub(crate) mod hot_keys;
 pub(crate) mod keyspaces;
 pub(crate) mod kv;
 pub(crate) mod leases;
@@ -268,6 +269,21 @@ impl Call {
             identity: client.identity.with_login(self.origin.login()?),
             ..Client::new(client.id, client.address, shared.listen, clock::monotonic_us())
         })
+    }
+
+    /// Passes an authorized operation on a key to `MONITOR` and to the sample of keys.
+    pub(crate) fn observe(&self, operation: Operation, keyspace: u8, key: &[u8]) {
+        let Origin { shared, client, .. } = &*self.origin;
+        if shared.traffic.samples.is_due() {
+            shared.traffic.samples.add(
+                keyspace,
+                [key].into_iter(),
+                operation.class == Class::Write,
+            );
+        }
+        if shared.traffic.is_monitored() {
+            shared.report_command(client, keyspace, [operation.name.as_bytes(), key].into_iter());
+        }
     }
 
     pub(crate) fn set_argument(&self, argument: Bytes) {

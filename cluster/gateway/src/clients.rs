@@ -63,6 +63,8 @@ pub(crate) struct Client {
     pub(crate) no_evict: Cell<bool>,
     pub(crate) no_touch: Cell<bool>,
     pub(crate) read_only: Cell<bool>,
+    /// The client has sent `MONITOR`.
+    pub(crate) is_monitor: Cell<bool>,
     pub(crate) last_command: Cell<&'static str>,
     pub(crate) query_bytes: Cell<usize>,
     pub(crate) output_bytes: Cell<usize>,
@@ -123,6 +125,7 @@ impl Client {
             no_evict: Cell::new(false),
             no_touch: Cell::new(false),
             read_only: Cell::new(false),
+            is_monitor: Cell::new(false),
             last_command: Cell::new("NULL"),
             query_bytes: Cell::new(0),
             output_bytes: Cell::new(0),
@@ -193,7 +196,7 @@ impl Client {
     }
 
     pub(crate) fn takes_pushes(&self) -> bool {
-        self.subscriptions.has_any() || self.tracking.get().is_some()
+        self.subscriptions.has_any() || self.tracking.get().is_some() || self.is_monitor.get()
     }
 
     /// Such a client cannot tell replies from messages, so it may send few commands.
@@ -247,6 +250,7 @@ impl Client {
 
     fn flags(&self) -> String {
         let flags: String = [
+            (self.is_monitor.get(), 'O'),
             (self.subscriptions.has_any(), 'P'),
             (self.is_in_blocking_pop(), 'b'),
             (self.queued_count.get().is_some(), 'x'),

@@ -43,6 +43,7 @@ mod exec;
 mod extras;
 mod info;
 mod keyspaces;
+mod memory_stats;
 mod multi_master;
 pub(crate) mod pubsub;
 mod rebalancer;
@@ -52,6 +53,7 @@ pub(crate) mod scripts;
 mod sentinel;
 mod server;
 pub(crate) mod tracking;
+pub(crate) mod traffic;
 pub(crate) mod transaction;
 mod upgrade;
 mod wait;
@@ -140,6 +142,8 @@ pub(crate) fn rows<S: Service>() -> impl Iterator<Item = Row<S>> {
         pubsub::rows(),
         sentinel::rows(),
         tracking::rows(),
+        traffic::rows(),
+        memory_stats::rows(),
         blocking::rows(),
         stream_rows(),
         extras::rows(),

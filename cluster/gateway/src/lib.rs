@@ -25,6 +25,7 @@ mod error;
 pub mod gateway;
 mod grpc;
 pub mod http;
+mod key_samples;
 pub mod limits;
 mod listener;
 mod logs;

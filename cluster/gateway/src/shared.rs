@@ -12,6 +12,7 @@ use evenkeel_wire::reply::Protocol;
 use evenkeel_wire::table::{FLAG_BLOCKING, Spec};
 
 use self::push::PushState;
+use self::traffic::TrafficState;
 use crate::clients::{Client, Clients, CloseReason};
 use crate::limits::Limits;
 use crate::logs::Logs;
@@ -34,6 +35,7 @@ use crate::topology::{Cache, View};
 
 pub(crate) mod master_watcher;
 pub(crate) mod push;
+pub(crate) mod traffic;
 
 /// The service, settings, metrics and client registry of a gateway.
 #[derive(evenkeel_derive::Tables)]
@@ -54,6 +56,7 @@ pub(crate) struct Shared<S> {
     pub(crate) slowlog: RefCell<SlowLog>,
     pub(crate) scripts: RefCell<ScriptCache>,
     pub(crate) push: PushState,
+    pub(crate) traffic: TrafficState,
     pub(crate) logs: Logs,
     pub(crate) listen: SocketAddr,
     /// The address of `listen.redis`, if it is open.
@@ -95,6 +98,7 @@ impl<S: Service> Shared<S> {
             slowlog: RefCell::new(slowlog),
             scripts: RefCell::default(),
             push: PushState::default(),
+            traffic: TrafficState::default(),
             logs: Logs::default(),
             listen,
             redis_listen: Cell::default(),
@@ -280,6 +284,7 @@ impl<S: Service> Shared<S> {
     pub(crate) fn check_clients(&self) {
         let now_us = clock::monotonic_us();
         self.metrics.sample(now_us);
+        self.traffic.samples.tick(now_us);
         self.requests.tick(now_us, |number| self.service.has_keyspace(number));
         self.run.record_memory(self.service.memory_usage(), &self.metrics);
         let limits = self.limits();
@@ -313,6 +318,7 @@ impl<S: Service> Shared<S> {
             if idle_us.is_some_and(|idle_us| idle_us < inactive_us)
                 && client.pending_count.get() == 0
                 && !client.subscriptions.has_any()
+                && !client.is_monitor.get()
                 && client.close_reason().is_none()
             {
                 self.metrics.connections_idle_closed.add(1);

@@ -22,11 +22,13 @@
 //! Invariant: a hit writes at most the usage byte, and nothing once that has reached its maximum.
 
 use self::auto::Auto;
+use self::frequent::FrequentKeys;
 use self::history::History;
 use self::sketch::Sketch;
 use super::arena::Queue;
 
 mod auto;
+mod frequent;
 pub(crate) mod ghost;
 mod history;
 mod lines;
@@ -156,6 +158,8 @@ pub(super) struct Policy {
     is_full: bool,
     /// The adaptive selector, if the policy is `auto`.
     auto: Option<Box<Auto>>,
+    /// Only if the policy is `lfu`. Its 2 KiB are outside the budget.
+    frequent: Option<Box<FrequentKeys>>,
 }
 
 impl Policy {
@@ -168,13 +172,15 @@ impl Policy {
             sketch: Sketch::new(),
             is_full: false,
             auto: None,
+            frequent: None,
         }
     }
 
     /// Creates the policy for a keyspace's configuration.
     pub(super) fn of(eviction: Eviction) -> Policy {
         let auto = (eviction == Eviction::Auto).then(|| Box::new(Auto::new()));
-        Policy { auto, ..Policy::new(Rule::of(eviction)) }
+        let frequent = (eviction == Eviction::Lfu).then(|| Box::new(FrequentKeys::new()));
+        Policy { auto, frequent, ..Policy::new(Rule::of(eviction)) }
     }
 
     pub(super) fn rule(&self) -> Rule {
@@ -233,7 +239,17 @@ impl Policy {
     pub(super) fn record_access(&mut self, hash: u64) {
         if let Rule::Lfu(_) = self.rule {
             self.sketch.add(hash);
+            if let Some(frequent) = &mut self.frequent {
+                frequent.add(hash);
+            }
         }
+    }
+
+    /// Returns a number that grows with a key's recent uses, if the policy is `lfu`. It is 255 after about a
+    /// million.
+    pub(super) fn frequency(&self, hash: u64) -> Option<u8> {
+        let bonus = (self.frequent.as_ref()?.count(hash) / 16).isqrt();
+        Some(self.sketch.estimate(hash).saturating_add(bonus.try_into().unwrap_or(u8::MAX)))
     }
 
     /// Records that a reader did not find a key's value in memory. The cache holds `len` items.

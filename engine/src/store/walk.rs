@@ -167,6 +167,12 @@ impl Store {
         if self.eviction == Eviction::Auto { self.policy.rule().kind() } else { self.eviction }
     }
 
+    /// Returns a number that grows with a key's recent uses, if the policy is `lfu`.
+    #[doc(hidden)]
+    pub fn frequency(&self, key: &[u8]) -> Option<u8> {
+        self.policy.frequency(self.hash(key))
+    }
+
     /// Returns the counters.
     pub fn stats(&self) -> Stats {
         self.stats

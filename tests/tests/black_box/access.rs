@@ -122,6 +122,30 @@ fn the_audit_log_has_logins_denials_and_admin_actions_but_no_secret_or_forged_li
 }
 
 #[test]
+fn monitor_shows_no_credential_and_hot_keys_only_what_a_user_may_list() {
+    let node = start(&[]);
+    let grants = json!([
+        { "permissions": ["monitor"], "keyspace": "*" },
+        { "permissions": ["scan"], "keyspace": "default", "prefix": "own:" },
+    ]);
+    let (key, monitor) = (create_user(&node, "tenant", &grants), &mut log_in(&node, ADMIN_KEY));
+    assert_eq!(code(&monitor.ask("MONITOR")), "");
+    let admin = &mut log_in(&node, ADMIN_KEY);
+    let commands = "HELLO 2 AUTH admin $, AUTHH $, AUTH a b $, ACL SETUSER a >$, CONFIG SET requirepass $, \
+                    EVENKEEL AUTH KEY REVOKE $, MGET own:1 other";
+    commands.split(", ").for_each(|command| drop(admin.ask(&command.replace('$', ADMIN_KEY))));
+    for expected in
+        [r#"0 "AUTH" "(redacted)""#, r#"0 "HELLO" "2" "(redacted)""#, r#"0 "MGET" "own:1" "other""#]
+    {
+        assert_eq!(crate::traffic::monitored(monitor), expected);
+    }
+    let listed = crate::resp::words(log_in(&node, &key).ask("EVENKEEL HOTKEYS"));
+    assert!(listed.contains("own:1") && !listed.contains("other"), "{listed}");
+    let listed = rest(&node, Some(&key), "GET", "/v1/hot-keys", &Value::Null).text();
+    assert!(listed.contains("own:1") && !listed.contains("other"), "{listed}");
+}
+
+#[test]
 #[ignore = "ci"]
 fn info_has_the_sections_that_its_user_may_see() {
     let port = crate::cluster::free_ports(1);

@@ -47,6 +47,8 @@ pub(crate) enum Command {
     Status(StatusArguments),
     /// Check that the node on this machine is ready. Exits 69 if it is not.
     Health(crate::health::HealthArguments),
+    /// List the keys that the clients of all nodes have used most in the last minute.
+    HotKeys(crate::hot_keys::HotKeysArguments),
     /// Manage cluster membership, shard leaders and replica placement.
     #[command(subcommand)]
     Cluster(ClusterCommand),

@@ -27,6 +27,7 @@ mod export;
 mod failure;
 mod flag_values;
 mod health;
+mod hot_keys;
 mod import;
 mod input;
 mod inspect;
@@ -87,6 +88,7 @@ fn run(command: &Command) -> Result<(), Failure> {
         Command::Scan(arguments) => data::scan(arguments),
         Command::Status(arguments) => status::run(arguments),
         Command::Health(arguments) => health::run(arguments),
+        Command::HotKeys(arguments) => hot_keys::run(arguments),
         Command::Cluster(command) => cluster::run(command),
         Command::Keyspace(command) => keyspace::run(command),
         Command::Auth(command) => auth::run(command),

@@ -1,15 +1,17 @@
-// The recent cluster events and the slow requests of the node that serves the console.
+// The hottest keys of the cluster, and the recent events and the slow requests of the node that
+// serves the console.
 
-/** @import { ClusterEvent, SlowRequest, View } from "../types.js" */
+/** @import { ClusterEvent, HotKey, SlowRequest, View } from "../types.js" */
 /** @import { Child } from "../lib/dom.js" */
 import { segmented } from "../components/fields.js";
 import { live } from "../components/live.js";
 import { paginate, table } from "../components/table.js";
-import { badge, card, empty, message, pageHeader } from "../components/widgets.js";
+import { badge, card, empty, message, notice, pageHeader } from "../components/widgets.js";
 import { request } from "../lib/api.js";
-import { escapeText } from "../lib/bytes.js";
+import { bytesField, escapeKey, escapeText } from "../lib/bytes.js";
 import { h } from "../lib/dom.js";
-import { dateTime, latency } from "../lib/format.js";
+import { dateTime, integer, latency } from "../lib/format.js";
+import { link } from "../lib/route.js";
 
 const PAGE_SIZE = 10;
 
@@ -28,9 +30,11 @@ export function activityPage(signal) {
   });
   const header = pageHeader(
     "Activity",
-    "What this node has recorded since it started, newest first.",
+    "The hottest keys of the cluster, and what this node has recorded since it started.",
   );
+  const hot = live(signal, () => request("GET", "/hot-keys", { signal }), hotKeyTable);
   const cards = [
+    card("Hottest keys of the last minute", null, hot.element),
     card("Cluster events", filter, events.element),
     card("Slow requests", null, slow.element),
   ];
@@ -56,6 +60,34 @@ function pagedList(signal, resource, rowsOf, render) {
   };
   const region = live(signal, () => request("GET", resource, { signal }), draw);
   return region;
+}
+
+/** @param {{keys: HotKey[], missing_nodes: string[]}} report */
+function hotKeyTable({ keys, missing_nodes: missing }) {
+  const warning =
+    missing.length !== 0 &&
+    notice("warn", `No answer from ${missing.join(", ")}, whose clients are not counted.`);
+  if (keys.length === 0)
+    return [warning, empty("No hot keys", "No key that you may list was used in the last minute.")];
+  const rows = keys.map((it) => ({
+    ...it,
+    name: escapeKey(bytesField(it, "key") ?? new Uint8Array()),
+  }));
+  const keyLink = (/** @type {HotKey & {name: string}} */ { keyspace, name }) =>
+    h("a", { class: "mono", href: link("keys", { keyspace, key: name }) }, name || "empty key");
+  return [
+    warning,
+    table(
+      rows,
+      [
+        { title: "Key", kind: "wide", cell: keyLink },
+        { title: "Keyspace", kind: "nowrap", cell: (it) => it.keyspace },
+        { title: "Reads", kind: "number", cell: (it) => integer(it.reads) },
+        { title: "Writes", kind: "number", cell: (it) => integer(it.writes) },
+      ],
+      (it) => ({ key: `${it.keyspace} ${it.name}` }),
+    ),
+  ];
 }
 
 /** @param {ClusterEvent} event */

@@ -67,6 +67,7 @@ impl Caller {
             BatchOperation::Get { key: key.clone() }
                 .validate(call.shared().limits().bulk_size_max)?;
             let limit = check_limit(limit)? as u64;
+            call.observe(call.operation, keyspace, &key);
             if node.keyspace_mode(keyspace) == Some(Mode::MultiMaster) {
                 return Err(
                     Code::FailedPrecondition.error("a multi-master keyspace has only strings")

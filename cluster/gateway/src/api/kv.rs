@@ -244,6 +244,7 @@ impl Call {
         let permission = operation.permission();
         let node = self.authorize(Access::Key(permission, keyspace, operation.key()))?;
         self.validate(keyspace, &operation)?;
+        self.observe(operation.describe(), keyspace, operation.key());
         if node.keyspace_mode(keyspace) == Some(Mode::MultiMaster) {
             return start_multi_master(node, keyspace, operation, order);
         }

@@ -85,6 +85,7 @@ impl Caller {
             call.argument.set(key.clone());
             let node = call.authorize(Access::Key(Permission::Write, keyspace, key))?;
             call.validate(keyspace, &operation)?;
+            call.observe(call.operation, keyspace, key);
             let owned =
                 OwnedInvocation::parse([vec![name.into(), key.clone()], arguments].concat())?;
             let (command, mut reservation) = (&owned.borrowed(), call.reservation());

@@ -33,10 +33,15 @@ pub(crate) struct Inbox {
 }
 
 impl Push {
-    pub(crate) fn new(parts: Vec<Reply>, total: &Total) -> Rc<Push> {
-        let size = OVERHEAD + parts.iter().map(values_size).sum::<usize>();
+    pub(crate) fn new(reply: Reply, total: &Total) -> Rc<Push> {
+        let size = OVERHEAD
+            + match &reply {
+                Reply::Push(parts) => parts.iter().map(values_size).sum(),
+                Reply::Simple(line) => line.len(),
+                other => values_size(other),
+            };
         total.update(|total| total + size);
-        Rc::new(Push { reply: Reply::Push(parts), size, total: Rc::clone(total) })
+        Rc::new(Push { reply, size, total: Rc::clone(total) })
     }
 }
 

@@ -11,7 +11,7 @@ use evenkeel_wire::reply::{Protocol, Reply};
 use evenkeel_wire::table::{FLAG_BLOCKING, FLAG_READONLY, Spec};
 
 use super::registry::{Parsed, Registry};
-use super::{CommandContext, Outcome, access, scripts};
+use super::{CommandContext, Outcome, access, scripts, traffic};
 use crate::api::{Call, Caller, Operation, Result};
 use crate::metrics::requests::Class;
 use crate::replies::encode;
@@ -81,6 +81,7 @@ impl Call {
         }
         access::check(shared, client, keyspace, (row, parsed), arguments)
             .map_err(|it| access::error_text(&it))?;
+        traffic::observe(shared, client, keyspace, (row, parsed), arguments);
         let mut reservation = self.reservation();
         let size = parsed.reply_size((row, arguments), &shared.service, keyspace);
         reservation
@@ -124,7 +125,7 @@ fn needs_connection(spec: &Spec, parsed: &Parsed<'_, Node>) -> bool {
         }
         (Parsed::Invalid(_), _)
         | (_, "ping" | "echo" | "client|list" | "client|kill" | "client|unblock") => false,
-        (_, "asking" | "consistency" | "readonly" | "readwrite") => true,
+        (_, "asking" | "consistency" | "monitor" | "readonly" | "readwrite") => true,
         (_, name) => {
             matches!(spec.group, "connection" | "transactions")
                 || spec.has(FLAG_BLOCKING)

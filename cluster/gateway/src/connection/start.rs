@@ -13,7 +13,9 @@ use smallvec::SmallVec;
 
 use super::Connection;
 use crate::commands::registry::{InMulti, Parsed, Row};
-use crate::commands::{CommandContext, Outcome, access, data, redis_port, scripts, transaction};
+use crate::commands::{
+    CommandContext, Outcome, access, data, redis_port, scripts, traffic, transaction,
+};
 use crate::limits::{ARGUMENT_OVERHEAD, Limits, SLOWLOG_ARGUMENT_SIZE_MAX, WATCH_OVERHEAD};
 use crate::replies::{CommandRecord, encode};
 use crate::service::{ReplyWriter, Service};
@@ -75,6 +77,7 @@ impl<S: Service> Connection<S> {
             self.deny(session, &request, &text);
             return true;
         }
+        traffic::observe(&self.shared, &self.client, keyspace, (row, &parsed), arguments);
         match &parsed {
             Parsed::Data(command)
                 if let Some(other) = command.database()

@@ -5,6 +5,7 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
 use evenkeel_node::pubsub::{Broker, Listener, Loss};
+use evenkeel_wire::peer::pubsub::traffic::{HotKey, MonitoredCommand};
 use evenkeel_wire::peer::pubsub::{Change, Kind, Publication};
 use evenkeel_wire::reply::Reply;
 
@@ -86,6 +87,18 @@ impl<S: Service> Listener for Shared<S> {
         }
     }
 
+    fn on_monitoring(&self, is_monitored: bool) {
+        self.traffic.is_monitored.set(is_monitored);
+    }
+
+    fn on_command(&self, command: &MonitoredCommand) {
+        self.deliver_command(command);
+    }
+
+    fn own_hot_keys(&self, keyspace: Option<u8>) -> Vec<HotKey> {
+        self.sampled_keys(keyspace)
+    }
+
     fn on_changes(&self, keyspace: u8, changes: &[Change], notifies: bool) {
         let audiences = self.audiences(keyspace);
         for change in changes {
@@ -126,7 +139,12 @@ impl<S: Service> Shared<S> {
 
     /// Queues a push message for one client.
     pub(crate) fn push_to(&self, client: &Client, parts: Vec<Reply>) {
-        self.send(client, &Push::new(parts, &self.push.total));
+        self.push_reply(client, Reply::Push(parts));
+    }
+
+    /// Like `push_to`, for a message of any type.
+    pub(super) fn push_reply(&self, client: &Client, reply: Reply) {
+        self.send(client, &Push::new(reply, &self.push.total));
     }
 
     /// Remembers that a client is about to read a key.
@@ -143,7 +161,7 @@ impl<S: Service> Shared<S> {
         self.push.tracking.borrow_mut().end_script(client.id, keys, |it| self.invalidate(it));
     }
 
-    /// Ends a client's subscriptions and its tracking.
+    /// Ends a client's subscriptions, its tracking and its `MONITOR`.
     pub(crate) fn stop_pushes(&self, client: &Client) {
         let Some(broker) = self.broker() else { return };
         for kind in KINDS {
@@ -154,6 +172,7 @@ impl<S: Service> Shared<S> {
             broker.unsubscribe(kind, &Vec::from_iter(names.iter().map(|name| &name[..])));
         }
         self.push.tracking.borrow_mut().stop(client);
+        self.set_monitoring(client, false);
         self.update_change_subscription();
     }
 
@@ -254,7 +273,7 @@ impl<S: Service> Shared<S> {
         let body = std::cell::LazyCell::new(|| [Reply::bulk(channel), Reply::bulk(message)]);
         for (mut parts, clients) in self.push.channels.borrow().receivers(kind, channel) {
             parts.extend_from_slice(&*body);
-            let push = Push::new(parts, &self.push.total);
+            let push = Push::new(Reply::Push(parts), &self.push.total);
             for client in clients.values() {
                 if !self.allows(client, Access::Channel(Permission::Subscribe, channel)) {
                     client.close(CloseReason::Killed); // Its permission was withdrawn.

@@ -40,11 +40,11 @@ pub(crate) struct NodeStats {
     /// The 99th percentile of those durations.
     latency_p99_us: Option<u64>,
     /// The keys on the node, including those of shards that it follows.
-    keys: u64,
+    pub(crate) keys: u64,
     /// The memory that all keyspaces use.
-    memory_used_bytes: u64,
+    pub(crate) memory_used_bytes: u64,
     /// The sum of the keyspaces' memory budgets.
-    memory_max_bytes: u64,
+    pub(crate) memory_max_bytes: u64,
     /// The size of the log and of the cache's disk tier.
     disk_used_bytes: u64,
     /// The number of bytes that can still be written to the log, if a limit is known.
@@ -62,17 +62,23 @@ impl Caller {
     /// Returns the load of this node and of every member that has reported, sorted by name.
     pub(crate) fn stats(&self) -> impl Future<Output = api::Result<Vec<NodeStats>>> + Send {
         self.call(Operation { name: "info", class: Class::Monitor }, async |call| {
-            let node = call.authorize(Access::Cluster(Permission::Monitor))?;
-            node.refresh_peer_summaries().await;
-            let peers = node.peer_summaries().into_iter().filter_map(|peer| {
-                let stats = serde_json::from_str(&peer.text).ok()?;
-                Some(NodeStats { name: peer.name, age_ms: peer.age_us / 1000, ..stats })
-            });
-            let mut nodes: Vec<NodeStats> = peers.chain([own_stats(call.shared())]).collect();
-            nodes.sort_by(|one, other| one.name.cmp(&other.name));
-            Ok(nodes)
+            call.authorize(Access::Cluster(Permission::Monitor))?;
+            Ok(of_all_nodes(call.shared()).await)
         })
     }
+}
+
+/// See `Caller::stats`.
+pub(crate) async fn of_all_nodes<S: Service>(shared: &Shared<S>) -> Vec<NodeStats> {
+    let Some(node) = shared.service.node() else { return vec![own_stats(shared)] };
+    node.refresh_peer_summaries().await;
+    let peers = node.peer_summaries().into_iter().filter_map(|peer| {
+        let stats = serde_json::from_str(&peer.text).ok()?;
+        Some(NodeStats { name: peer.name, age_ms: peer.age_us / 1000, ..stats })
+    });
+    let mut nodes: Vec<NodeStats> = peers.chain([own_stats(shared)]).collect();
+    nodes.sort_by(|one, other| one.name.cmp(&other.name));
+    nodes
 }
 
 fn own_stats<S: Service>(shared: &Shared<S>) -> NodeStats {

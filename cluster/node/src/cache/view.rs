@@ -40,6 +40,10 @@ impl View for CacheView<'_> {
         Chunking { collections: tables, strings: tables, tables, ..Chunking::default() }
     }
 
+    fn frequency(&self, key: &[u8]) -> Option<u8> {
+        self.store.frequency(key)
+    }
+
     fn fetch_totals(&self) -> (u32, usize) {
         (self.fetched.round_count, self.fetched.size())
     }

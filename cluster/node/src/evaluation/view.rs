@@ -50,6 +50,12 @@ pub trait View {
         None
     }
 
+    /// Returns a number that grows with a key's recent uses, if the eviction policy counts them.
+    #[doc(hidden)]
+    fn frequency(&self, _key: &[u8]) -> Option<u8> {
+        None
+    }
+
     /// Returns the maximum percentage by which a requested TTL is shortened.
     fn ttl_jitter_percent(&self) -> u8 {
         0

@@ -17,6 +17,7 @@ use evenkeel_core::probes::Probe;
 use evenkeel_runtime as runtime;
 use evenkeel_runtime::memory::scaled;
 use evenkeel_wire::glob;
+use evenkeel_wire::peer::pubsub::traffic::{HotKey, MonitoredCommand};
 use evenkeel_wire::peer::pubsub::{Change, Frame, Kind, Position, Publication, Subscription};
 use tokio::sync::Notify;
 
@@ -26,6 +27,8 @@ pub(crate) use self::changes::ChangeFeed;
 pub use self::order::Ticket;
 use self::stream::{PING_INTERVAL_US, SILENCE_US_MAX, Stream};
 use self::table::{NAME_OVERHEAD, Table};
+#[doc(hidden)]
+pub use self::traffic::PeerHotKeys;
 pub(crate) use self::wait_queues::LengthRead;
 use crate::command::script::Subscriptions;
 use crate::config::ClusterMode;
@@ -42,6 +45,7 @@ mod order;
 mod repeats;
 mod stream;
 mod table;
+mod traffic;
 mod wait_queues;
 
 /// Maximum size of a node's subscriptions, in bytes. Below cluster version 4, they travel in one frame.
@@ -77,6 +81,20 @@ pub trait Listener {
     /// Handles what another node has failed to deliver.
     #[doc(hidden)]
     fn on_loss(&self, _loss: Loss) {}
+
+    /// Learns whether any node has a client of `MONITOR`.
+    #[doc(hidden)]
+    fn on_monitoring(&self, _is_monitored: bool) {}
+
+    /// Handles a command of any node's client.
+    #[doc(hidden)]
+    fn on_command(&self, _command: &MonitoredCommand) {}
+
+    /// Returns the keys that this node's clients use most.
+    #[doc(hidden)]
+    fn own_hot_keys(&self, _keyspace: Option<u8>) -> Vec<HotKey> {
+        Vec::new()
+    }
 }
 
 #[doc(hidden)]
@@ -109,6 +127,7 @@ pub struct Broker {
     blocked: blocked::Blocked,
     order: order::Order,
     repeats: RefCell<repeats::Repeats>,
+    traffic: traffic::Traffic,
 
     acked: Notify,
     next_ping_us: Cell<u64>,
@@ -141,6 +160,7 @@ impl Broker {
             blocked: Default::default(),
             order: Default::default(),
             repeats: RefCell::default(),
+            traffic: Default::default(),
 
             acked: Notify::new(),
             next_ping_us: Cell::default(),
@@ -317,6 +337,9 @@ impl Broker {
         self.wants_changes.update(|others| others || stream.table().wants_changes());
         self.has_blocked_clients.update(|others| others || stream.table().has_blocked_clients());
         drop(streams);
+        if !frame.subscriptions.is_empty() {
+            self.update_monitoring();
+        }
         if received.follows_gap {
             self.invalidate_all();
         }
@@ -327,6 +350,10 @@ impl Broker {
                 self.tell(|listener| listener.on_loss(loss));
             }
         }
+        self.handle_contents(from, frame);
+    }
+
+    fn handle_contents(&self, from: ReplicaId, frame: &Frame) {
         if frame.ack.is_some() {
             self.acked.notify_waiters();
             self.end_sent_tickets();
@@ -337,6 +364,12 @@ impl Broker {
         } else if let Some(it) = frame.publication.as_ref().filter(|it| it.kind() == Kind::Elements)
         {
             self.on_elements(&it.channel);
+        } else if let Some(command) = &frame.monitored {
+            self.tell(|listener| listener.on_command(command));
+        } else if let Some(query) = frame.hot_key_query {
+            self.on_hot_key_query(from, query);
+        } else if let Some(reply) = &frame.hot_key_reply {
+            self.on_hot_key_reply(from, reply);
         } else if let Some(wait) = &frame.wait {
             self.on_wait(from, wait);
         } else if let Some(publication) = &frame.publication {
@@ -371,6 +404,7 @@ impl Broker {
             }
         }
         self.update_demand();
+        self.update_monitoring();
         // This repeats, because the silent member may be cut off from this node alone.
         if is_any_silent && self.next_silence_check_us.get() <= now_us {
             Probe::PeerSilent.reach();

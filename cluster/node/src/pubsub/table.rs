@@ -35,6 +35,10 @@ impl Table {
         self.count(Kind::Changes, b"") != 0
     }
 
+    pub(super) fn wants_commands(&self) -> bool {
+        self.count(Kind::Commands, b"") != 0
+    }
+
     pub(super) fn has_blocked_clients(&self) -> bool {
         self.entries(Kind::Elements).next().is_some()
     }

@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use evenkeel_core::placement::catalog::VERSION_PUBSUB;
+use evenkeel_core::placement::catalog::{VERSION_MONITOR, VERSION_PUBSUB};
 use evenkeel_wire::reply::Reply;
 
 use crate::placement::Route;
@@ -21,6 +21,12 @@ impl Node {
     /// The reply to the command with this name.
     pub fn check_pubsub_version(&self, name: &str) -> Result<(), Reply> {
         self.require_version(name, VERSION_PUBSUB)
+    }
+
+    /// Checks that all members take part in `MONITOR`. An error is its reply.
+    #[doc(hidden)]
+    pub fn check_monitor_version(&self) -> Result<(), Reply> {
+        self.require_version("monitor", VERSION_MONITOR)
     }
 
     /// Sends the invalidations that a new placement map calls for. A client that starts tracking afterwards is spared them.

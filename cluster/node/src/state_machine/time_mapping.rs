@@ -84,6 +84,10 @@ impl View for WallTimeView<'_> {
         self.view.observe_expiry(at_ms);
     }
 
+    fn frequency(&self, key: &[u8]) -> Option<u8> {
+        self.view.frequency(key)
+    }
+
     fn fetch_totals(&self) -> (u32, usize) {
         self.view.fetch_totals()
     }

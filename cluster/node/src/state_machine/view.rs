@@ -254,6 +254,10 @@ impl View for GroupView<'_> {
         self.unlogged_expiry.update(|it| it || self.logged_ms < at_ms);
     }
 
+    fn frequency(&self, key: &[u8]) -> Option<u8> {
+        self.store.frequency(key)
+    }
+
     fn fetch_totals(&self) -> (u32, usize) {
         self.fetched.totals
     }

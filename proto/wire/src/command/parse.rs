@@ -102,7 +102,6 @@ fn unknown(name: &[u8], arguments: &Arguments<'_>) -> CommandError {
     let name = table::printable(name, ECHO_SIZE_MAX);
     beginning += match name.to_ascii_lowercase().as_str() {
         "fcall" | "fcall_ro" | "function" => "(functions are not supported: use EVAL)",
-        "monitor" => "(MONITOR is not supported: use SLOWLOG or the audit log)",
         name if name.contains('.') => "(modules are not supported)",
         _ => "",
     };

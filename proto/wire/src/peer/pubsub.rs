@@ -8,6 +8,8 @@ use bytes::{Bytes, BytesMut};
 use super::{PeerError, encode_body};
 
 #[doc(hidden)]
+pub mod traffic;
+#[doc(hidden)]
 pub mod waits;
 
 pub(super) const KIND: u8 = 30;
@@ -79,6 +81,15 @@ pub struct Frame {
     /// The time since the sender has published a message for which it knew no subscriber on the receiver.
     #[prost(uint64, optional, tag = "21")]
     pub skipped_ago_us: Option<u64>,
+    #[doc(hidden)]
+    #[prost(message, optional, tag = "22")]
+    pub monitored: Option<traffic::MonitoredCommand>,
+    #[doc(hidden)]
+    #[prost(message, optional, tag = "23")]
+    pub hot_key_query: Option<traffic::HotKeyQuery>,
+    #[doc(hidden)]
+    #[prost(message, optional, tag = "24")]
+    pub hot_key_reply: Option<traffic::HotKeyReply>,
 }
 
 /// Where a frame's expiries lie in the history of their shard: log indexes, or expiry times in a cache.
@@ -142,6 +153,8 @@ pub enum Kind {
     Changes = 3,
     /// The elements of a key that blocked clients wait for. The name is the keyspace number and the key.
     Elements = 4,
+    /// The commands of all clients, for `MONITOR`. The name is empty. Needs cluster version 5.
+    Commands = 5,
 }
 
 /// The subscribers of one name on the sender.

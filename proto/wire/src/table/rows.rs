@@ -109,7 +109,7 @@ pub(super) static MULTI_MASTER_COMMANDS: [CommandInfo; 4] = [
 #[rustfmt::skip] // One entry per line.
 const OBJECT: [CommandInfo; 5] = [
     row("object|encoding", Name::ObjectEncoding, 3, READONLY, SECOND, Group::Generic, "2.2.3", "Returns the encoding of a value."),
-    row("object|freq", Name::ObjectFreq, 3, READONLY, SECOND, Group::Generic, "4.0.0", "Returns an error, because access frequency is not reported."),
+    row("object|freq", Name::ObjectFreq, 3, READONLY, SECOND, Group::Generic, "4.0.0", "Returns how often a key is used, under an LFU policy."),
     row("object|help", Name::ObjectHelp, 2, LOADING, NONE, Group::Generic, "6.2.0", "Lists the subcommands."),
     row("object|idletime", Name::ObjectIdleTime, 3, READONLY, SECOND, Group::Generic, "2.2.3", "Returns an error, because idle time is not tracked."),
     row("object|refcount", Name::ObjectRefCount, 3, READONLY, SECOND, Group::Generic, "2.2.3", "Returns 1."),

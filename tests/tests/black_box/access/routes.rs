@@ -39,6 +39,7 @@ const ROUTES: &str = r#"
     GET /v1/stats monitor null
     GET /v1/events monitor null
     GET /v1/slow-requests monitor null
+    GET /v1/hot-keys monitor null
     GET /v1/log-level monitor null
     PUT /v1/log-level admin {"level":"info"}
     GET /v1/nodes monitor null

@@ -57,7 +57,9 @@ impl Call {
     fn admit_to_txn(&self, keyspace: u8, operation: &BatchOperation) -> Result<()> {
         self.admit_command(operation.describe().name)?;
         self.authorize(Access::Key(operation.permission(), keyspace, operation.key()))?;
-        self.validate(keyspace, operation)
+        self.validate(keyspace, operation)?;
+        self.observe(operation.describe(), keyspace, operation.key());
+        Ok(())
     }
 }
 

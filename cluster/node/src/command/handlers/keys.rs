@@ -31,8 +31,8 @@ const EMBEDDED_SIZE_MAX: usize = 44;
 /// Maximum length in bytes of a string that can be an `int`: the length of `-9223372036854775808`.
 const INTEGER_SIZE_MAX: usize = 20;
 
-const NO_FREQUENCY: &str =
-    "ERR An LFU maxmemory policy is not selected, access frequency not tracked.";
+const NO_FREQUENCY: &str = "ERR An LFU maxmemory policy is not selected, access frequency not tracked. \
+     `evenkeel hot-keys` works with any policy.";
 const NO_IDLE_TIME: &str = "ERR idle time not tracked: access times are not recorded.";
 
 #[rustfmt::skip] // One row per line.
@@ -45,7 +45,7 @@ pub(super) const COMMANDS: &[DataCommand] = &[
     row("expiretime", 2, READS | FAST, ("7.0.0", "Returns a key's expiry as a Unix time in seconds."), |evaluation, arguments| expiry(evaluation, arguments, Time::AtSeconds)).with(NO_TOUCH),
     basic_row(spec("server", "memory|usage", -3, READS, ("4.0.0", "Returns the memory used by a key, in bytes.")), VERSION_FIRST, memory_usage).keys(2, 2).checked_by(|arguments| options::memory_usage(arguments).map(|_| 0)).with(NO_TOUCH),
     row("object|encoding", 3, READS, ("2.2.3", "Returns the encoding of a value."), encoding).keys(2, 2).with(NO_TOUCH),
-    row("object|freq", 3, READS, ("4.0.0", "Returns an error, because access frequency is not reported."), |evaluation, arguments| if_present(evaluation, arguments, Reply::error(NO_FREQUENCY))).keys(2, 2).with(NO_TOUCH),
+    row("object|freq", 3, READS, ("4.0.0", "Returns how often a key is used, under an LFU policy."), frequency).keys(2, 2).with(NO_TOUCH),
     row("object|idletime", 3, READS, ("2.2.3", "Returns an error, because idle time is not tracked."), |evaluation, arguments| if_present(evaluation, arguments, Reply::error(NO_IDLE_TIME))).keys(2, 2).with(NO_TOUCH),
     row("object|refcount", 3, READS, ("2.2.3", "Returns 1."), |evaluation, arguments| if_present(evaluation, arguments, Reply::Integer(1))).keys(2, 2).with(NO_TOUCH),
     row("persist", 2, REMOVES | FAST, ("2.2.0", "Removes a key's expiry."), persist).with(CHANGES_TTL | MULTI_MASTER | TIMED_IN_BATCHES),
@@ -194,6 +194,12 @@ fn if_present<'a>(
     reply: Reply,
 ) -> EvalResult<'a> {
     Ok(evaluation.lookup(argument(arguments, 1)?).map_or(Reply::Null, |_| reply))
+}
+
+fn frequency<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalResult<'a> {
+    let count = evaluation.view.frequency(argument(arguments, 1)?);
+    let reply = count.map_or(Reply::error(NO_FREQUENCY), |count| Reply::Integer(count.into()));
+    if_present(evaluation, arguments, reply)
 }
 
 /// Returns an upper bound on the key's memory use in bytes: the key, the per-item overhead, and

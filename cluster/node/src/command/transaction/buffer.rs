@@ -365,6 +365,10 @@ impl View for Buffer<'_> {
         self.environment.view.observe_expiry(at_ms);
     }
 
+    fn frequency(&self, key: &[u8]) -> Option<u8> {
+        self.environment.view.frequency(key)
+    }
+
     fn fetch_totals(&self) -> (u32, usize) {
         self.environment.view.fetch_totals()
     }
