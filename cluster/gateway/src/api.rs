@@ -275,11 +275,7 @@ impl Call {
     pub(crate) fn observe(&self, operation: Operation, keyspace: u8, key: &[u8]) {
         let Origin { shared, client, .. } = &*self.origin;
         if shared.traffic.samples.is_due() {
-            shared.traffic.samples.add(
-                keyspace,
-                [key].into_iter(),
-                operation.class == Class::Write,
-            );
+            shared.sample(keyspace, [key].into_iter(), operation.class == Class::Write);
         }
         if shared.traffic.is_monitored() {
             shared.report_command(client, keyspace, [operation.name.as_bytes(), key].into_iter());

@@ -43,8 +43,8 @@ struct State {
     earlier: VecDeque<Summary>,
 }
 
-/// By the keyspace's number, followed by the key.
-type Summary = BTreeMap<Vec<u8>, Counts>;
+/// By keyspace and key.
+type Summary = BTreeMap<(u32, Vec<u8>), Counts>;
 
 #[derive(Default, Clone, Copy)]
 struct Counts {
@@ -65,14 +65,14 @@ impl KeySamples {
 
     pub(crate) fn add<'k>(
         &self,
-        keyspace: u8,
+        keyspace: u32,
         keys: impl Iterator<Item = &'k [u8]>,
         is_write: bool,
     ) {
         let state = &mut *self.state.borrow_mut();
         let weight = 1 + u64::from(state.skipped_count);
         for key in keys.take(KEPT_COUNT) {
-            let name = [&[keyspace], &key[..key.len().min(KEY_SIZE_MAX)]].concat();
+            let name = (keyspace, key[..key.len().min(KEY_SIZE_MAX)].to_vec());
             let counts = state.current.entry(name).or_default();
             *if is_write { &mut counts.writes } else { &mut counts.reads } += weight;
             counts.score += weight;
@@ -110,13 +110,13 @@ impl KeySamples {
     }
 
     /// Returns the hottest keys of the keyspaces that `is_wanted` accepts, in descending order.
-    pub(crate) fn hottest(&self, is_wanted: impl Fn(u8) -> bool) -> Vec<HotKey> {
+    pub(crate) fn hottest(&self, is_wanted: impl Fn(u32) -> bool) -> Vec<HotKey> {
         let state = self.state.borrow();
         let all = state.earlier.iter().chain([&state.current]).flatten();
         let mut keys =
-            merge(all.filter(|(name, _)| is_wanted(name[0])).map(|(name, counts)| HotKey {
-                keyspace: name[0].into(),
-                key: name[1..].to_vec(),
+            merge(all.filter(|(name, _)| is_wanted(name.0)).map(|(name, counts)| HotKey {
+                keyspace: name.0,
+                key: name.1.clone(),
                 reads: counts.reads,
                 writes: counts.writes,
             }));

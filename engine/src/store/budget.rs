@@ -99,7 +99,7 @@ impl Store {
     /// nothing can be freed.
     fn shrink_once(&mut self, chances: &mut usize) -> Option<usize> {
         let (len, evicted) = (self.arena.resident_len(), self.stats.evicted);
-        if self.policy.shrink(len) {
+        if self.policy.shrink(self.value_count()) {
             return Some(1);
         }
         if self.is_fragmented(DEAD_PARTS_MIN) && self.compact(USUAL) {

@@ -246,9 +246,10 @@ impl Store {
         if !is_resident {
             return Queue::without_value(header);
         } else if self.spares(header.expires_at_ms) {
+            self.policy.admit_spared(self.value_count());
             return Queue::Spared;
         }
-        self.policy.admit(hash, self.arena.resident_len())
+        self.policy.admit(hash, self.value_count())
     }
 
     fn sizes(&self) -> QueueSizes {

@@ -280,6 +280,13 @@ impl Policy {
         }
     }
 
+    /// Like `admit`, for an item that is never evicted. The sketch counts its uses too.
+    pub(super) fn admit_spared(&mut self, len: usize) {
+        if let Rule::Lfu(_) = self.rule {
+            self.sketch.fit(len);
+        }
+    }
+
     /// Returns the non-empty queue whose oldest item is examined next.
     pub(super) fn next(&self, sizes: QueueSizes, budget: u64) -> Queue {
         let young_max = match self.rule {

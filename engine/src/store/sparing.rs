@@ -131,7 +131,12 @@ impl Store {
             return self.bytes_used();
         }
         let evictable = self.queue_bytes(Queue::Young) + self.queue_bytes(Queue::Main);
-        self.bytes_used() - evictable - self.deadlines.bytes()
+        let indexes = u128::from(self.index.bytes() + self.ordered_index_bytes());
+        let indexed =
+            indexes * self.arena.resident_len() as u128 / self.value_count().max(1) as u128;
+        // The policy's history shrinks with the store.
+        let history = if self.is_shrinking() { self.policy.bytes() } else { 0 };
+        self.bytes_used() - evictable - self.deadlines.bytes() - indexed as u64 - history
     }
 }
 
@@ -144,6 +149,11 @@ impl Store {
     #[inline]
     pub(super) fn spares(&self, expires_at_ms: u64) -> bool {
         self.spares_keys() && expires_at_ms == 0
+    }
+
+    /// Returns the number of values in memory.
+    pub(super) fn value_count(&self) -> usize {
+        self.arena.resident_len() + self.arena.len(Queue::Spared)
     }
 
     /// Returns the size of a queue's items and their tables.

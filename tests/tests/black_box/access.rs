@@ -132,7 +132,7 @@ fn monitor_shows_no_credential_and_hot_keys_only_what_a_user_may_list() {
     assert_eq!(code(&monitor.ask("MONITOR")), "");
     let admin = &mut log_in(&node, ADMIN_KEY);
     let commands = "HELLO 2 AUTH admin $, AUTHH $, AUTH a b $, ACL SETUSER a >$, CONFIG SET requirepass $, \
-                    EVENKEEL AUTH KEY REVOKE $, MGET own:1 other";
+                    EVENKEEL AUTH KEY REVOKE $, SENTINEL SET a auth-pass $, MGET own:1 other";
     commands.split(", ").for_each(|command| drop(admin.ask(&command.replace('$', ADMIN_KEY))));
     for expected in
         [r#"0 "AUTH" "(redacted)""#, r#"0 "HELLO" "2" "(redacted)""#, r#"0 "MGET" "own:1" "other""#]

@@ -25,7 +25,8 @@ fn config_set_protects_the_keys_without_a_ttl_on_all_copies() {
     client.ask_all((0..100).map(|number| format!("SET views:{number} 1")));
 
     check(client, "CONFIG SET maxmemory 1mb maxmemory-policy lru-volatile", "volatile-lru");
-    check(client, "CONFIG SET maxmemory 1kb", "too small");
+    check(client, "CONFIG SET maxmemory-policy noeviction maxmemory 1kb", "too small");
+    assert!(words(client.ask("CONFIG GET maxmemory-policy")).ends_with("s3-fifo"));
     check(client, "CONFIG SET maxmemory 99999gb", "node.memory_max");
     check(client, "CONFIG SET maxmemory 1mb maxmemory-policy VOLATILE-LRU", "OK");
     assert_eq!(words(connect(2).ask("CONFIG GET maxmemory")), "maxmemory 1048576");
@@ -72,7 +73,9 @@ fn a_cache_that_is_full_of_keys_without_a_ttl_refuses_writes_until_its_policy_ch
     check(client, &format!("{} EX 9", set(count)), "evicts no key without a TTL");
     check(client, &format!("RPUSH jobs{}", members(0..100)), "OOM");
     check(client, "LPOP jobs", "Bulk");
+    check(client, &format!("EXPIRE kept:{} 999", count - 1), "Integer(1)");
     check(client, "EXPIRE jobs 999", "Integer(1)");
+    let count = count - 1;
     write_pages(client);
     let kept = client.ask_all((0..count).map(|number| format!("EXISTS kept:{number}")));
     assert_eq!(kept, vec![Reply::Integer(1); count]);

@@ -6,6 +6,7 @@ use crate::binary::{TempDir, run};
 use crate::cluster::{Cluster, wait_until};
 use crate::http::{get, request};
 use crate::resp::{Reply, Resp, check, words};
+use crate::scripts::create;
 
 /// Returns the database and the words of the next line of `MONITOR`.
 pub(crate) fn monitored(monitor: &mut Resp) -> String {
@@ -32,6 +33,9 @@ fn one_node_shows_the_requests_of_all() {
     let path = "/v1/keyspaces/shared/keys/cold";
     assert_eq!(request(cluster.http_port_of(3), "GET", path, &[], &[]).unwrap().status, 200);
     assert_eq!(monitored(monitor), r#"0 "get" "cold""#);
+    clients[1].ask_all(["SELECT cache", "SELECT 0"].map(str::to_owned).into_iter());
+    assert_eq!(monitored(monitor), r#"0 "SELECT" "cache""#);
+    assert_eq!(monitored(monitor), r#"16 "SELECT" "0""#);
     check(monitor, "RESET", "");
 
     for client in &mut clients {
@@ -51,6 +55,13 @@ fn one_node_shows_the_requests_of_all() {
         let stats = words(clients[0].ask("MEMORY STATS"));
         stats.contains("cluster.nodes 3") && stats.ends_with("cluster.keys.count 2")
     });
+
+    let admin = &mut cluster.connect(1);
+    create(admin, "dropped", "local");
+    check(admin, "EVENKEEL HOTKEYS KEYSPACE dropped", "Integer(1)");
+    check(admin, "EVENKEEL KEYSPACE DROP dropped", "OK");
+    check(admin, "EVENKEEL KEYSPACE CREATE next REPLICATION local", "OK");
+    assert_eq!(words(admin.ask("EVENKEEL HOTKEYS KEYSPACE next")), "keys  missing_nodes ");
 
     cluster.kill_node(3);
     let listed = get(cluster.http_port_of(1), "/v1/hot-keys?limit=1").json();

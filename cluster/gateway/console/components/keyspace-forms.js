@@ -15,6 +15,8 @@ const MODES = {
   "multi-master": "Durable, and writable during a partition. Writes can conflict.",
   local: "In memory and separate on each node. For values that never change.",
 };
+const EVICTION_HINT =
+  "What leaves memory when it is full. In a cache, volatile-* spares the keys without a TTL.";
 const EVICTING = ["s3-fifo", "lru", "lfu", "fifo", "auto"];
 const EVICTION_POLICIES = [
   ...EVICTING,
@@ -201,12 +203,7 @@ function settings(partitioner, keyspace) {
       read: () => ttl.read() ?? 0,
     },
     jitterSetting(keyspace),
-    choice(
-      "eviction",
-      "Eviction policy",
-      EVICTION_POLICIES,
-      "What leaves memory when it is full. In a cache, volatile-* spares the keys without a TTL.",
-    ),
+    choice("eviction", "Eviction policy", EVICTION_POLICIES, EVICTION_HINT),
     orderSetting(),
     {
       ...choice(

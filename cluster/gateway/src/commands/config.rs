@@ -22,8 +22,9 @@ const NOTIFICATIONS: &str = "notify-keyspace-events";
 /// A valid `CONFIG SET` that involves the cluster.
 #[derive(Default)]
 struct ClusterChange {
-    /// Each change of settings, with the names of its keyspaces.
-    alterations: Vec<(Vec<String>, KeyspaceOptions)>,
+    /// The new settings of each keyspace, by name. A budget and a policy change at once, because a lower
+    /// budget under the old policy could evict keys that the new one spares.
+    alterations: Vec<(String, KeyspaceOptions)>,
     redis_notifications: Option<String>,
     /// The parameters of this gateway.
     local_pairs: Vec<(Bytes, Bytes)>,
@@ -104,19 +105,16 @@ fn plan<S: Service>(
     memory_max: u64,
 ) -> Result<ClusterChange, SetError> {
     let mut change = ClusterChange::default();
+    let (mut budget, mut policy) = (None, None);
     let mut checked = ctx.shared.settings.borrow().clone();
     for (name, value) in pairs {
         let text = String::from_utf8_lossy(&value);
         if is(&name, MEMORY) {
-            let altered = budget_change(&text, keyspaces, memory_max);
-            change
-                .alterations
-                .extend(altered.map_err(|reason| SetError::Value { name: MEMORY, reason })?);
+            budget = new_budget(&text, keyspaces, memory_max)
+                .map_err(|reason| SetError::Value { name: MEMORY, reason })?;
         } else if is(&name, POLICY) {
-            let altered = policy_change(&text, keyspaces);
-            change
-                .alterations
-                .extend(altered.map_err(|reason| SetError::Value { name: POLICY, reason })?);
+            policy = new_policy(&text, keyspaces)
+                .map_err(|reason| SetError::Value { name: POLICY, reason })?;
         } else {
             settings::set(&mut checked, &[(&name, &value)])?;
             if ctx.client.is_on_redis_port() && is(&name, NOTIFICATIONS) {
@@ -126,40 +124,37 @@ fn plan<S: Service>(
             }
         }
     }
+    for keyspace in keyspaces.iter().filter(|_| budget.is_some() || policy.is_some()) {
+        let mut options = KeyspaceOptions::default();
+        options.memory_bytes_max = budget;
+        options.eviction =
+            policy.filter(|_| !keyspace.mode.is_durable()).map(|it| it.name().to_owned());
+        change.alterations.push((keyspace.name.clone(), options));
+    }
     Ok(change)
 }
 
 /// Returns `None` for the value that is reported already, which may be a sum of several budgets.
-fn budget_change(
+fn new_budget(
     text: &str,
     keyspaces: &[KeyspaceInfo],
     memory_max: u64,
-) -> Result<Option<(Vec<String>, KeyspaceOptions)>, String> {
+) -> Result<Option<u64>, String> {
     let bytes = settings::size(text)? as u64;
     match first_of(keyspaces)?.pool_bytes {
-        _ if bytes == memory_max => return Ok(None),
-        Some(pool_bytes) if pool_bytes < bytes => {
-            return Err(format!(
-                "this node has {pool_bytes} bytes for all keyspaces: raise `node.memory_max` and restart it"
-            ));
-        }
+        _ if bytes == memory_max => Ok(None),
+        Some(pool_bytes) if pool_bytes < bytes => Err(format!(
+            "this node has {pool_bytes} bytes for all keyspaces: raise `node.memory_max` and restart it"
+        )),
         None if bytes == MEMORY_AUTO => {
-            return Err(
-                "a keyspace needs a budget unless the nodes have `node.memory_max`".to_owned()
-            );
+            Err("a keyspace needs a budget unless the nodes have `node.memory_max`".to_owned())
         }
-        _ => (),
+        _ => Ok(Some(bytes)),
     }
-    let mut options = KeyspaceOptions::default();
-    options.memory_bytes_max = Some(bytes);
-    Ok(Some((keyspaces.iter().map(|it| it.name.clone()).collect(), options)))
 }
 
 /// A durable keyspace evicts no key, so it has `noeviction` already.
-fn policy_change(
-    text: &str,
-    keyspaces: &[KeyspaceInfo],
-) -> Result<Option<(Vec<String>, KeyspaceOptions)>, String> {
+fn new_policy(text: &str, keyspaces: &[KeyspaceInfo]) -> Result<Option<EvictionPolicy>, String> {
     let Some(policy) = EvictionPolicy::parse(text) else {
         let names = Vec::from_iter(EvictionPolicy::all().map(EvictionPolicy::redis_name));
         return Err(format!("argument(s) must be one of the following: {}", names.join(", ")));
@@ -174,10 +169,7 @@ fn policy_change(
             first.name
         ));
     }
-    let caches = keyspaces.iter().filter(|it| !it.mode.is_durable());
-    let mut options = KeyspaceOptions::default();
-    options.eviction = Some(policy.name().to_owned());
-    Ok(Some((caches.map(|it| it.name.clone()).collect(), options)))
+    Ok(Some(policy))
 }
 
 fn first_of(keyspaces: &[KeyspaceInfo]) -> Result<&KeyspaceInfo, String> {
@@ -186,10 +178,10 @@ fn first_of(keyspaces: &[KeyspaceInfo]) -> Result<&KeyspaceInfo, String> {
 
 impl ClusterChange {
     async fn apply<S: Service>(self, shared: Rc<Shared<S>>, node: Rc<Node>) -> Reply {
-        for (names, options) in &self.alterations {
-            if let Err(error) = node.alter_keyspaces(names, options).await {
-                return error.into();
-            }
+        if !self.alterations.is_empty()
+            && let Err(error) = node.alter_keyspaces(&self.alterations).await
+        {
+            return error.into();
         }
         if let Some(letters) = &self.redis_notifications
             && let Err(error) = node.set_redis_notifications(letters).await

@@ -20,7 +20,7 @@ use crate::shared::traffic::{HOT_KEY_COUNT_DEFAULT, HOT_KEY_COUNT_MAX, HotKeyRep
 
 const USAGE: &str = "use EVENKEEL HOTKEYS [KEYSPACE <name>] [COUNT <count>]";
 /// `MONITOR` omits these commands with all their subcommands, some of which take credentials.
-const HIDDEN_COMMANDS: [&str; 4] = ["acl", "config", "debug", "evenkeel"];
+const HIDDEN_COMMANDS: [&str; 5] = ["acl", "config", "debug", "evenkeel", "sentinel"];
 
 pub(super) fn rows<S: Service>() -> Vec<Row<S>> {
     let flags = FLAG_LOADING | FLAG_ADMIN | FLAG_DANGEROUS | FLAG_NO_MULTI;
@@ -53,25 +53,24 @@ pub(crate) fn observe<S: Service>(
 }
 
 #[cold]
-fn sample<S>(
+fn sample<S: Service>(
     shared: &Shared<S>,
     keyspace: u8,
     (row, parsed): (&Row<S>, &Parsed<'_, S>),
     arguments: &Arguments<'_>,
 ) {
-    let samples = &shared.traffic.samples;
     match parsed {
-        Parsed::Data(command) => samples.add(keyspace, command.keys(), command.is_write()),
+        Parsed::Data(command) => shared.sample(keyspace, command.keys(), command.is_write()),
         Parsed::Typed(..) | Parsed::Raw(_)
             if !matches!(row.spec.group, "pubsub" | "transactions") =>
         {
-            samples.add(
+            shared.sample(
                 keyspace,
                 row.spec.keys_of(arguments.list(0)),
                 !row.spec.has(FLAG_READONLY),
             );
         }
-        _ => samples.add(keyspace, std::iter::empty(), false),
+        _ => shared.sample(keyspace, std::iter::empty(), false),
     }
 }
 

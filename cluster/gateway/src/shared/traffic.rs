@@ -7,6 +7,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::fmt::Write;
 
+use evenkeel_node::api::redis_port::DATABASE_COUNT;
 use evenkeel_runtime::clock;
 use evenkeel_wire::peer::pubsub::traffic::{HotKey, MonitoredCommand};
 use evenkeel_wire::reply::Reply;
@@ -81,7 +82,9 @@ impl<S: Service> Shared<S> {
         for client in self.traffic.monitors.borrow().iter().filter_map(|id| self.clients.get(*id)) {
             if !self.allows(&client, Access::Cluster(Permission::Admin)) {
                 client.close(CloseReason::Killed); // Its permission was withdrawn.
-            } else if let Some(database) = self.database_number(&client, *keyspace as u8) {
+            } else {
+                let database =
+                    self.database_number(&client, *keyspace as u8).unwrap_or(DATABASE_COUNT);
                 let line = format!("{seconds}.{micros:06} [{database} {address}] {words}");
                 self.push_reply(&client, Reply::Simple(line.into()));
             }
@@ -103,14 +106,31 @@ impl<S: Service> Shared<S> {
         }
         let keyspaces = self.service.keyspaces();
         let named = key_samples::merge(keys.into_iter()).into_iter().filter_map(|key| {
-            let keyspace = keyspaces.iter().find(|it| u32::from(it.number) == key.keyspace)?;
+            let keyspace =
+                keyspaces.iter().find(|it| self.keyspace_tag(it.number) == key.keyspace)?;
             may_see(keyspace.number, &key.key).then(|| (keyspace.name.clone(), key))
         });
         HotKeyReport { keys: named.take(count).collect(), missing_nodes }
     }
 
     pub(super) fn sampled_keys(&self, keyspace: Option<u8>) -> Vec<HotKey> {
-        self.traffic.samples.hottest(|number| keyspace.is_none_or(|only| only == number))
+        self.traffic.samples.hottest(|tag| keyspace.is_none_or(|only| only == tag as u8))
+    }
+
+    /// Adds a request for which `KeySamples::is_due` was true.
+    pub(crate) fn sample<'k>(
+        &self,
+        keyspace: u8,
+        keys: impl Iterator<Item = &'k [u8]>,
+        is_write: bool,
+    ) {
+        self.traffic.samples.add(self.keyspace_tag(keyspace), keys, is_write);
+    }
+
+    /// See `HotKey::keyspace`. The id keeps the keys of a dropped keyspace from the next one with its number.
+    fn keyspace_tag(&self, number: u8) -> u32 {
+        let id = self.service.node().and_then(|node| node.keyspace_id(number));
+        u32::from(id.unwrap_or(0)) << 8 | u32::from(number)
     }
 }
 

@@ -25,7 +25,9 @@ impl LocalCache {
     ) -> Result<(), Reply> {
         // Consumers may exceed the budget by a quarter, because they are what frees it.
         let has_margin = |store: &Store| store.kept_bytes() / 5 * 4 < store.memory_bytes_max();
-        if !tables.is_empty() {
+        if store.eviction_policy().spares_keys() && only_make_evictable(store, writes) {
+            return Ok(());
+        } else if !tables.is_empty() {
             let has_space =
                 !store.may_fill_up() && tables.size_max(store, writes) <= store.table_bytes_max();
             return if has_space || !may_add() && has_margin(store) {
@@ -209,6 +211,24 @@ fn only_shrink(store: &Store, writes: &[Update<'_>]) -> bool {
         })
     };
     store.may_fill_up() && writes.iter().filter(is_of_key).all(shrinks)
+}
+
+/// Returns whether each write gives a key a TTL and no larger value, which is the way out of a cache that is
+/// full of keys without one.
+fn only_make_evictable(store: &Store, writes: &[Update<'_>]) -> bool {
+    writes.iter().all(|write| {
+        is_of_key(&write)
+            && write.expires_at_ms != 0
+            && store.peek_typed(slots::slot(&write.key), &write.key).is_some_and(
+                |(old, old_type)| {
+                    old_type == write.value_type
+                        && write
+                            .value
+                            .as_ref()
+                            .is_some_and(|value| value.len() <= old.size as usize)
+                },
+            )
+    })
 }
 
 fn table_size(store: &Store, key: &[u8]) -> u64 {

@@ -23,7 +23,7 @@ use crate::diagnostics::buggify::{BuggifyPoint, buggify};
 /// Repairs take at most 16 MB a second, because a replica may evict a table again and again.
 const REPAIR_BYTES_PER_US: u64 = 16;
 const REPAIR_BURST: Micros = Micros(1_000_000);
-/// Further requests for a shard are ignored. The replica repeats them after the next write.
+/// Further requests for evictable tables of a shard are ignored. The replica repeats them after the next write.
 const REPAIR_COUNT_MAX: usize = 1024;
 
 #[derive(Default, evenkeel_derive::Tables)]
@@ -68,11 +68,24 @@ impl Host {
         let (store, mut copies) = (keyspace.cache().store(), self.table_copies.borrow_mut());
         for &id in &missing.ids {
             let Some((table, key)) = find(&store, id) else { continue };
-            let shard = keyspace.shard_of(slots::slot(key));
-            if table.bytes() <= missing.bytes_max
+            let slot = slots::slot(key);
+            let shard = keyspace.shard_of(slot);
+            // The replica may never ask again for a key that it must keep.
+            let is_kept =
+                store.peek(slot, key).is_some_and(|found| store.keeps(found.expires_at_ms));
+            let is_due = match self.refills.borrow().get(&(from, shard)) {
+                Some(next) => is_kept && next.is_some_and(|next| (slot, store.rank(key)) < next),
+                None => {
+                    is_kept
+                        || copies
+                            .queues
+                            .get(&(from, shard))
+                            .is_none_or(|it| it.len() < REPAIR_COUNT_MAX)
+                }
+            };
+            if is_due
+                && table.bytes() <= missing.bytes_max
                 && self.core.borrow().followers(shard).any(|node| node == from)
-                && !self.refills.borrow().contains_key(&(from, shard))
-                && copies.queues.get(&(from, shard)).is_none_or(|it| it.len() < REPAIR_COUNT_MAX)
                 && copies.add(from, shard, id)
             {
                 Probe::TableRepaired.reach();

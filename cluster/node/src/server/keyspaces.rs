@@ -65,6 +65,12 @@ impl Node {
         built_in.map(|it| it.number).or_else(|| Some(map.catalog().named(name)?.number))
     }
 
+    /// Returns the id of a keyspace that is not built in. Unlike its number, that is never reused.
+    #[doc(hidden)]
+    pub fn keyspace_id(&self, number: u8) -> Option<u16> {
+        Some(self.placement.map().catalog().numbered(number)?.id.0)
+    }
+
     /// Returns the keyspaces that clients can use, sorted by number. Takes time linear in the
     /// number of shards.
     pub fn keyspaces(&self) -> Vec<KeyspaceInfo> {
@@ -98,14 +104,13 @@ impl Node {
         self.admin.change_keyspace(&change).await
     }
 
-    /// Like `change_keyspace`, for the same change of several keyspaces, one after another.
+    /// Like `change_keyspace`, for the settings of several keyspaces, which change one after another.
     #[doc(hidden)]
     pub async fn alter_keyspaces(
         &self,
-        names: &[String],
-        options: &KeyspaceOptions,
+        changes: &[(String, KeyspaceOptions)],
     ) -> Result<(), RequestError> {
-        self.admin.alter_keyspaces(names, options).await
+        self.admin.alter_keyspaces(changes).await
     }
 
     /// At the first start of an initial member, gives an unaltered `shared` its declared settings. If a fixed

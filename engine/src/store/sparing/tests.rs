@@ -70,6 +70,22 @@ fn a_write_after_a_change_of_the_policy_moves_a_limited_number_of_keys() {
     assert!(store.bytes_used() <= budget && (0..20_000).all(|number| has(&store, number)));
 }
 
+#[test]
+fn a_much_lower_budget_refuses_no_write_and_holds_once_all_keys_are_spared() {
+    let mut store = store("volatile-lfu", u64::MAX);
+    (0..60_000).for_each(|number| put(&mut store, number, 1, 1));
+    store.resize(BUDGET);
+    assert!(store.fits(4, 1_000));
+    while store.shrink_step() {}
+    for number in 60_000.. {
+        if !store.fits(4, 100) {
+            break;
+        }
+        put(&mut store, number, 100, 0);
+    }
+    assert!(store.bytes_used() <= BUDGET && 1_800 < store.len() - store.volatile_len());
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(48))]
 

@@ -13,7 +13,7 @@ pub(super) const MODELS: &[Model] = &[
     model("memory|usage", "key", memory_usage).with(MEMORY_USAGE_OPTIONS),
     model("object|encoding", "key", encoding),
     // The servers run without the LFU policy.
-    model("object|freq", "key", |it, words| inspect(it, &words[0], Expected::Error("ERR"))),
+    model("object|freq", "key", frequency),
     model("object|idletime", "key", idle_time),
     model("object|refcount", "key", reference_count),
     model("rename", "key key", |it, words| {
@@ -105,6 +105,12 @@ fn idle_time(it: &mut Evaluation<'_>, words: &[Vec<u8>]) -> Outcome {
     let is_error = it.has(Difference::NoIdleTime);
     let reply = if is_error { Expected::Error("ERR") } else { Expected::Between(0..=i64::MAX) };
     inspect(it, &words[0], reply)
+}
+
+/// The reply depends on the eviction policy, which the model does not know.
+fn frequency(it: &mut Evaluation<'_>, words: &[Vec<u8>]) -> Outcome {
+    let replies = vec![Expected::Error("ERR"), Expected::Between(0..=255)];
+    inspect(it, &words[0], Expected::OneOf(replies))
 }
 
 /// Redis shares the objects of small integers.

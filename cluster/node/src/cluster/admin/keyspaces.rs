@@ -72,15 +72,14 @@ impl Admin {
     /// See `Node::alter_keyspaces`. If one keyspace refuses the options, none is changed.
     pub(crate) async fn alter_keyspaces(
         &self,
-        names: &[String],
-        options: &KeyspaceOptions,
+        changes: &[(String, KeyspaceOptions)],
     ) -> Result<(), RequestError> {
         self.confirm_map().await?;
-        check_eviction(options)?;
-        for name in names {
+        for (name, options) in changes {
+            check_eviction(options)?;
             self.plan_alter(&self.placement.map(), name, options)?;
         }
-        for name in names {
+        for (name, options) in changes {
             self.change_catalog(|map| self.plan_alter(map, name, options)).await?;
         }
         self.wait_for_spread().await;

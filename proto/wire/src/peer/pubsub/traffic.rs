@@ -41,6 +41,7 @@ pub struct HotKeyReply {
 /// A key with the estimated numbers of its recent uses.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct HotKey {
+    /// The keyspace's id times 256, plus its number. A built-in keyspace has the id 0.
     #[prost(uint32, tag = "1")]
     pub keyspace: u32,
     #[prost(bytes = "vec", tag = "2")]
