@@ -5,10 +5,11 @@
 //! **Invariant.** A batch has the results of its members run one after the other. If it fails without an
 //! effect, each member runs alone, so none gets the error of another.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 
+use evenkeel_core::consensus::ReplicaId;
 use evenkeel_core::placement::catalog::KeyspaceId;
 use evenkeel_core::probes::Probe;
 use evenkeel_runtime as runtime;
@@ -22,7 +23,7 @@ use crate::command::Statement;
 use crate::command::transaction::Transaction;
 use crate::context::{Deadline, NodeContext};
 use crate::diagnostics::observe::digest;
-use crate::pipeline::Caller;
+use crate::pipeline::{Caller, LogicalTime, PartIntervals, ReadInterval};
 
 const BATCH_COUNT_MAX: usize = 128;
 /// Maximum size of a batch's arguments and scripts, in bytes.
@@ -34,9 +35,12 @@ const KEY_COUNT_MAX: usize = 64;
 type KeyId = (KeyspaceId, u64);
 type Queue = Rc<RefCell<VecDeque<Member>>>;
 
-/// For each key of a running batch, the transactions that wait for that batch.
 #[derive(Default, evenkeel_derive::Tables)]
-pub(crate) struct Queues(RefCell<BTreeMap<KeyId, Queue>>);
+pub(crate) struct Queues {
+    /// For each key of a running batch, the transactions that wait for that batch.
+    by_key: RefCell<BTreeMap<KeyId, Queue>>,
+    batch_count: Cell<u64>,
+}
 
 struct Member {
     request: Conditional,
@@ -81,7 +85,8 @@ pub(crate) async fn coordinate<C: Coordinator>(
 ) -> Result<(Reply, ReadSet), Reply> {
     let keys = request.transaction.keys().take(KEY_COUNT_MAX);
     let keys = Vec::from_iter(keys.map(|key| (C::id_of(keyspace), digest(0, key))));
-    let running = keys.iter().find_map(|key| coordinator.queues().0.borrow().get(key).cloned());
+    let running =
+        keys.iter().find_map(|key| coordinator.queues().by_key.borrow().get(key).cloned());
     let (result, receiver) = oneshot::channel();
     let queue = running.unwrap_or_else(|| {
         let queue = Queue::default();
@@ -118,14 +123,17 @@ async fn run_batch<C: Coordinator>(coordinator: Rc<C>, keyspace: C::Keyspace, ba
         let may_write =
             |it: &&Transaction| it.has_scripts() || it.commands().any(|it| it.is_write());
         let writers = batch.iter().map(|it| &it.request.transaction).filter(may_write);
+        let reads = Rc::new(PartIntervals::default());
+        let starts = Vec::from_iter(batch.iter().map(|it| it.caller.order.tick()));
         let submission = Submission {
             request: &all,
-            caller: &first.caller,
+            caller: &Caller { parts: Some(Rc::clone(&reads)), ..first.caller.clone() },
             deadline: first.deadline,
             commit_count: writers.count() as u64,
         };
         match coordinator.commit(keyspace, submission).await {
             Ok((Reply::Array(replies), _)) => {
+                coordinator.queues().record_reads(&batch, &starts, &reads.borrow());
                 let mut replies = replies.into_iter();
                 for Member { request, result, .. } in batch {
                     let own = replies.by_ref().take(request.transaction.statements.len());
@@ -150,14 +158,30 @@ async fn run_batch<C: Coordinator>(coordinator: Rc<C>, keyspace: C::Keyspace, ba
 }
 
 impl Queues {
+    /// Tells the pipeline of each member that only reads when its batch has read which groups. A batch keeps
+    /// the order of its members, as a remote node does, so it takes the place of one.
+    fn record_reads(&self, batch: &[Member], starts: &[LogicalTime], reads: &[ReadInterval]) {
+        self.batch_count.update(|count| count + 1);
+        let server = ReplicaId(self.batch_count.get());
+        for (Member { caller, .. }, start) in batch.iter().zip(starts) {
+            let Some(parts) = &caller.parts else { continue };
+            let remote_reply = Some((server, caller.order.tick()));
+            let own = |read: &ReadInterval| ReadInterval {
+                remote_reply,
+                ..ReadInterval::at(read.group, *start)
+            };
+            parts.borrow_mut().extend(reads.iter().map(own));
+        }
+    }
+
     fn register(&self, keys: &[KeyId], queue: &Queue) {
         for key in keys {
-            self.0.borrow_mut().entry(*key).or_insert_with(|| Rc::clone(queue));
+            self.by_key.borrow_mut().entry(*key).or_insert_with(|| Rc::clone(queue));
         }
     }
 
     fn unregister(&self, keys: &[KeyId], queue: &Queue) {
-        let mut queues = self.0.borrow_mut();
+        let mut queues = self.by_key.borrow_mut();
         for key in keys {
             if queues.get(key).is_some_and(|it| Rc::ptr_eq(it, queue)) {
                 queues.remove(key);
