@@ -19,6 +19,8 @@ const PERIOD_US: u64 = 15_000_000;
 const PERIOD_COUNT: usize = 4;
 /// The distance between samples doubles after this many since the last `tick`.
 const SAMPLES_PER_TICK: u32 = 128;
+/// A rare key can be sampled this often by chance, so these samples do not stand for other requests.
+const CHANCE_SAMPLES_MAX: u64 = 2;
 
 #[derive(Default)]
 pub(crate) struct KeySamples {
@@ -50,7 +52,8 @@ type Summary = BTreeMap<(u32, Vec<u8>), Counts>;
 struct Counts {
     reads: u64,
     writes: u64,
-    /// Their sum, less what was subtracted to make room for other keys.
+    sample_count: u64,
+    /// The weight of those samples, less what was subtracted to make room for other keys.
     score: u64,
 }
 
@@ -74,7 +77,9 @@ impl KeySamples {
         for key in keys.take(KEPT_COUNT) {
             let name = (keyspace, key[..key.len().min(KEY_SIZE_MAX)].to_vec());
             let counts = state.current.entry(name).or_default();
-            *if is_write { &mut counts.writes } else { &mut counts.reads } += weight;
+            counts.sample_count += 1;
+            let uses = if counts.sample_count <= CHANCE_SAMPLES_MAX { 1 } else { weight };
+            *if is_write { &mut counts.writes } else { &mut counts.reads } += uses;
             counts.score += weight;
             if 2 * KEPT_COUNT <= state.current.len() {
                 shorten(&mut state.current);
