@@ -39,6 +39,8 @@ pub struct Tolerance {
     pub loses_updates: bool,
     /// `EXEC` may abort although no watched key has changed.
     pub loses_watches: bool,
+    /// `EXEC` may abort while a sorted set is watched, because the purge of its removed members changes it.
+    pub purges_sorted_sets: bool,
     /// Pipelined commands keep their order only on the same key.
     pub orders_by_key: bool,
     /// Keys with the same hash tag may be in different shards.

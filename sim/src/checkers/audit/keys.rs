@@ -92,7 +92,13 @@ impl Keyspace {
     }
 
     fn used_keys(self, world: &World) -> BTreeSet<Vec<u8>> {
-        let mut keys = world.command_log.borrow().keys_in(self.number);
+        // The log is text, and 0xff is the only byte of a workload's key that text cannot have.
+        let restore = |key: Vec<u8>| match key.strip_suffix("\u{fffd}".as_bytes()) {
+            Some(start) => [start, b"\xff"].concat(),
+            None => key,
+        };
+        let logged = world.command_log.borrow().keys_in(self.number);
+        let mut keys = BTreeSet::from_iter(logged.into_iter().map(restore));
         let names = KeyNames { padding: world.plan.knobs.key_padding };
         for object in world.objects().into_iter().filter(|_| self.number == 0) {
             keys.extend((0..KEY_COUNT).map(|key| names.key(object, key).into_bytes()));

@@ -6,10 +6,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use evenkeel_core::placement::catalog::{KeyspaceId, ShardId};
 use evenkeel_runtime::simulated;
 
 use self::Allowance::{Limited, PerMember, PerShard};
 use crate::environment::fault::NodeIndex;
+use crate::reports::text::word;
 use crate::simulation::{World, host_name};
 use crate::workloads::commands::clock_error_ms;
 
@@ -85,8 +87,9 @@ pub(super) async fn check(world: &World) {
     while let Some(node) = left.iter().position(|tables| !tables.is_empty()) {
         if deadline_ns < simulated::now_ns() {
             let list = Vec::from_iter(left[node].values().map(String::as_str)).join("; ");
+            let keys = cached_keys(world, node).join(" ");
             let claim = format!(
-                "{} still has, {RELEASE_TIMEOUT:?} after its last key and client: {list}",
+                "{} still has, {RELEASE_TIMEOUT:?} after its last key and client: {list} {keys}",
                 host_name(node)
             );
             return world.fail_node("bounds", claim, node);
@@ -98,6 +101,23 @@ pub(super) async fn check(world: &World) {
             *tables = now;
         }
     }
+}
+
+/// Describes the first keys that a node has in each shard of a primary-replica keyspace.
+fn cached_keys(world: &World, node: NodeIndex) -> Vec<String> {
+    let Some(running) = world.hosts[node].node.borrow().upgrade() else { return Vec::new() };
+    let mut lines = Vec::new();
+    for info in running.keyspaces() {
+        let shards = info.id.map(KeyspaceId).into_iter().flat_map(|keyspace| {
+            (0..info.shards.len() as u16).map(move |shard| ShardId { keyspace, shard })
+        });
+        for items in shards.filter_map(|shard| running.cached_items(shard)) {
+            lines.extend(items.iter().take(3).map(|(key, (_, expires_at_ms))| {
+                format!("({} in `{}`, expiry {expires_at_ms})", word(key), info.name)
+            }));
+        }
+    }
+    lines
 }
 
 fn sizes(world: &World, node: NodeIndex) -> Sizes {

@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use evenkeel_core::placement::catalog::DEFAULT_TTL_MS_MAX;
 use evenkeel_engine::store::{Eviction, EvictionPolicy};
 use evenkeel_runtime as runtime;
 use evenkeel_wire::error::ErrorKind;
@@ -60,7 +61,11 @@ async fn fill_and_free(world: &World, mode: Replication) -> Result<(), String> {
         // A node that is reconfigured may have started without the limit.
         _ if world.plan.knobs.log_size_max != 0 && world.plan.knobs.reconfigured => return Ok(()),
         _ if world.plan.knobs.log_size_max != 0 => (1, 0, 30_000),
-        _ => (8, 4_000, 1),
+        _ => {
+            // Keys without a TTL would be spilled to disk without end.
+            settings = settings.with("DEFAULT-TTL-MS", DEFAULT_TTL_MS_MAX);
+            (8, 4_000, 1)
+        }
     };
     let create = format!("EVENKEEL KEYSPACE {}", settings.create("filled", KEYSPACE));
     // A retry is rejected if an earlier attempt has created the keyspace.

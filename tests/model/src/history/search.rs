@@ -9,6 +9,7 @@ use super::{Outcome, Tolerance, Verdict, Violation};
 use crate::commands::{self, info_of};
 use crate::reply::Expected;
 use crate::state::{Choices, Context, Evaluation, State};
+use crate::value::Value;
 use crate::{Reply, Server, text};
 
 /// A claim shows this many characters of each command and reply.
@@ -187,6 +188,8 @@ impl Search<'_> {
             if operation.uses_watches {
                 let mut watch = state.other_watches.remove(&operation.pipeline).unwrap_or_default();
                 watch.may_abort |= self.tolerance.loses_watches && !watch.keys.is_empty();
+                watch.may_abort |= self.tolerance.purges_sorted_sets
+                    && watch.keys.iter().any(|key| is_sorted_set(&state, key));
                 state.connection.watch = watch;
             }
             let (observed, is_unspecified) = (&Reply::Null, false);
@@ -211,7 +214,9 @@ impl Search<'_> {
                     };
                     evaluation.observed = reply.unwrap_or(&Reply::Null);
                     let expected = commands::receive(&mut evaluation, command);
-                    let is_allowed = evaluation.is_unspecified || expected.allows(reply?);
+                    let is_allowed = evaluation.is_unspecified
+                        || expected.allows(reply?)
+                        || awaits_new_entries(command) && matches!(reply?, Reply::Array(_));
                     (!is_allowed).then_some((position, expected))
                 });
             let Evaluation { mut state, is_unspecified, .. } = evaluation;
@@ -233,6 +238,16 @@ impl Search<'_> {
         }
         Ok(if results.is_empty() { Err(mismatches) } else { Ok(results) })
     }
+}
+
+/// Such a read returns what another client adds while it waits, so no single moment explains its reply.
+fn awaits_new_entries(command: &[Vec<u8>]) -> bool {
+    let has = |word: &str| command.iter().any(|it| it.eq_ignore_ascii_case(word.as_bytes()));
+    command[0].eq_ignore_ascii_case(b"xread") && has("block") && has("$")
+}
+
+fn is_sorted_set(state: &State, key: &[u8]) -> bool {
+    state.keys.get(key).is_some_and(|entry| matches!(entry.value, Value::SortedSet(_)))
 }
 
 /// Returns the state with the keys that the last operation has only missed, if there are any.
