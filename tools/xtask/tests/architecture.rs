@@ -42,10 +42,10 @@ const NODE_MODULES: &str = "fuzzing server rebalancer health cluster recovery mu
 
 const GATEWAY_MODULES: &str = "gateway connection thrift http grpc rest commands console listener \
     telemetry api backup node shared memory prefetch settings push topology script_cache clients \
-    security session replies sentinel slowlog stopwatch service metrics logs error process \
+    security session replies sentinel key_samples slowlog stopwatch service metrics logs error process \
     protocol limits";
 
-const CLI_MODULES: &str = "command_line up key export repair import data scrub status cluster \
+const CLI_MODULES: &str = "command_line up hot_keys key export repair import data scrub status cluster \
     serve keyspace snapshot auth inspect health descriptors memory shard_counts listing arguments \
     config memory_limit connection certs key_file progress flag_values output failure input";
 

@@ -15,7 +15,7 @@ pub(super) const ADDED_FLAGS: Table = &[
         client|getredir client|id client|info client|kill client|list client|no-evict client|no-touch \
         client|reply client|setinfo client|setname client|tracking client|trackinginfo client|unblock \
         config|get config|resetstat config|set debug discard eval eval_ro evalsha evalsha_ro exec hello \
-        latency|histogram latency|history latency|latest latency|reset module|list multi psubscribe \
+        latency|histogram latency|history latency|latest latency|reset module|list monitor multi psubscribe \
         punsubscribe quit reset role script|exists script|flush script|load ssubscribe subscribe \
         sunsubscribe unsubscribe unwatch watch"),
     ("loading", "debug"),
@@ -62,7 +62,7 @@ pub(super) const OMITTED_CATEGORIES: Table = &[
 pub(super) const TIPS: Table = &[
     ("nondeterministic_output", "client|info client|list cluster|getkeysinslot cluster|info cluster|links \
         cluster|myshardid cluster|nodes cluster|replicas cluster|shards cluster|slaves cluster|slots dump \
-        hrandfield hscan info lastsave latency|histogram latency|history latency|latest object|encoding \
+        hrandfield hscan info lastsave latency|histogram latency|history latency|latest memory|stats object|encoding \
         object|freq object|idletime object|refcount pttl randomkey scan slowlog|get slowlog|len spop \
         srandmember sscan time ttl xadd xautoclaim xclaim xinfo|consumers xpending xtrim zrandmember zscan"),
     ("nondeterministic_output_order", "command command|docs command|info command|list hgetall hkeys hvals \
@@ -70,7 +70,7 @@ pub(super) const TIPS: Table = &[
     ("request_policy:all_nodes", "client|setinfo client|setname config|resetstat config|set \
         latency|histogram latency|history latency|latest latency|reset script|flush script|load \
         slowlog|get slowlog|len slowlog|reset"),
-    ("request_policy:all_shards", "dbsize flushall flushdb info keys ping randomkey script|exists wait"),
+    ("request_policy:all_shards", "dbsize flushall flushdb info keys memory|stats ping randomkey script|exists wait"),
     ("request_policy:multi_shard", "del exists mget mset touch unlink"),
     ("request_policy:special", "scan"),
     ("response_policy:agg_logical_and", "script|exists"),
@@ -78,7 +78,7 @@ pub(super) const TIPS: Table = &[
     ("response_policy:agg_sum", "dbsize del exists latency|reset slowlog|len touch unlink"),
     ("response_policy:all_succeeded", "client|setinfo client|setname config|resetstat config|set flushall \
         flushdb mset ping script|flush script|load slowlog|reset"),
-    ("response_policy:special", "info latency|histogram latency|history latency|latest randomkey scan"),
+    ("response_policy:special", "info latency|histogram latency|history latency|latest memory|stats randomkey scan"),
 ];
 
 /// The flags of the key specifications, which commas separate, where they differ from those of the

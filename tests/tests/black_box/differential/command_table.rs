@@ -12,7 +12,7 @@ const STABLE_FLAGS: [&str; 5] = ["write", "readonly", "pubsub", "movablekeys", "
 
 /// Valkey allows these in `MULTI` and Evenkeel does not, or the other way round.
 const DIFFERENT_IN_MULTI: &str =
-    "client|reply psubscribe punsubscribe ssubscribe subscribe sunsubscribe unsubscribe";
+    "client|reply monitor psubscribe punsubscribe ssubscribe subscribe sunsubscribe unsubscribe";
 
 fn items(reply: &Reply) -> &[Reply] {
     let Reply::Array(items) = reply else { panic!("{reply:?}") };
