@@ -89,7 +89,7 @@ async fn get_keyspace(
 /// Change the settings of a keyspace
 #[utoipa::path(
     patch, path = "/v1/keyspaces/{keyspace}", tag = "keyspaces",
-    params(KeyspacePath), request_body = KeyspaceSettings,
+    params(KeyspacePath), request_body = Option<KeyspaceSettings>,
     responses((status = 200, description = "The keyspace with its new settings.", body = Keyspace)),
 )]
 async fn alter_keyspace(

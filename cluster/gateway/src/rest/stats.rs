@@ -69,7 +69,10 @@ async fn get_stats(Authenticated(caller): Authenticated) -> Result<Response> {
 /// The list has only the keys that the caller may scan.
 #[utoipa::path(
     get, path = "/v1/hot-keys", tag = "cluster", params(HotKeyQuery),
-    responses((status = 200, description = "The keys.", body = HotKeyList)),
+    responses(
+        (status = 200, description = "The keys.", body = HotKeyList),
+        (status = 404, description = "`keyspace_not_found`."),
+    ),
 )]
 async fn list_hot_keys(
     Authenticated(caller): Authenticated,
