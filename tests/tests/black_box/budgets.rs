@@ -11,10 +11,9 @@ use crate::serve::{serve, wait_until_serving};
 /// Memory budget of each of the two keyspaces.
 const BUDGET: &str = "32 MiB";
 const BUDGETS_BYTES: u64 = 2 * (32 << 20);
-/// Allowed memory beyond the budgets under this load: the executable, the tail of each shard's
-/// replication log, network and disk buffers, and allocator fragmentation. The measured overhead is
-/// about 90 MiB.
-const OVERHEAD_BYTES: u64 = 160 << 20;
+/// Allowed memory beyond the budgets under this load: the tail of each shard's replication log, network
+/// and disk buffers, and allocator fragmentation. The measured overhead is about 110 MiB.
+const OVERHEAD_BYTES: u64 = 144 << 20;
 
 const CLIENT_COUNT: u64 = 8;
 const PIPELINE_COUNT: u64 = 300;
@@ -59,11 +58,15 @@ fn work(port: u16, client: u64) {
     }
 }
 
-/// Returns the peak resident set size of a process, in bytes.
+/// Returns the peak resident set size of a process in bytes, without the pages of its executable, whose
+/// size depends on the build.
 fn peak(process_id: u32) -> u64 {
     let status = fs::read_to_string(format!("/proc/{process_id}/status")).unwrap();
-    let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap();
-    line.trim().strip_suffix(" kB").unwrap().parse::<u64>().unwrap() * 1024
+    let bytes = |name| {
+        let line = status.lines().find_map(|line| line.strip_prefix(name)).unwrap();
+        line.trim().strip_suffix(" kB").unwrap().parse::<u64>().unwrap() * 1024
+    };
+    bytes("VmHWM:") - bytes("RssFile:")
 }
 
 /// Pipelining clients write several times the budget of both keyspaces.
