@@ -68,7 +68,7 @@ const METHODS: [(&str, &str); 7] = [
     ("write", "put compareandset fill release"),
     ("delete", "delete remove"),
     ("scan", "scan"),
-    ("any", "batch txn getkeyspace getpartitioning"),
+    ("any", "batch txn getkeyspace getkeyspacesettings getpartitioning"),
     ("monitor", "status getstatus listnodes listshards gettopology"),
     ("login", "listkeyspaces"),
 ];
