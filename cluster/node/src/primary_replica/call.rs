@@ -18,7 +18,7 @@ use super::primary::Executor;
 use super::receipts::Origin;
 use super::replies::{Executed, unanswered};
 use super::uncommitted::Recipient;
-use super::waiting::NotExecuted;
+use super::waiting::{NotExecuted, keys_of_unlisted_writes};
 use super::work::Work;
 use crate::api::Execution;
 use crate::command::OwnedInvocation;
@@ -194,8 +194,11 @@ impl ShardCall for PrimaryCall {
             return Some(Next::Reply(dropped()));
         };
         let map_epoch = host.map_epoch.get();
-        let result =
-            executor.execute_work(&keyspace, shard, work, self.local_origin().as_ref(), now());
+        let origin = self.local_origin();
+        let result = match keys_of_unlisted_writes(&keyspace, shard, work).first() {
+            Some(key) => Err(NotExecuted::Locked(*key)),
+            None => executor.execute_work(&keyspace, shard, work, origin.as_ref(), now()),
+        };
         drop(keyspace);
         match result {
             Ok(executed) if self.must_flush_again(&executed.reply) => {

@@ -18,7 +18,7 @@ const BUCKET_COUNT: usize = 16_384;
 
 /// The hash of a key. A collision only makes a request wait.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct KeyId(u64);
+pub(crate) struct KeyId(u64);
 
 /// The state for one keyspace.
 #[derive(Default, evenkeel_derive::Tables)]

@@ -98,6 +98,13 @@ impl Executor {
         now: Micros,
     ) -> Result<(), Refused> {
         let version_before = keyspace.cache().last_version();
+        if request.keys.is_empty() {
+            request.keys = keys_of_unlisted_writes(keyspace, request.shard, &request.work);
+            if !request.keys.is_empty() {
+                keyspace.locks().enqueue(request);
+                return Ok(());
+            }
+        }
         let refusal = if let Work::Step(step) = &request.work {
             let shared = Rc::new(Cell::new(Some(request.recipient)));
             match self.participant.execute_step(keyspace, step, &shared) {
@@ -148,4 +155,22 @@ pub(super) fn check_unlocked<'k>(
     }
     let locked = keys.into_iter().map(KeyId::of).find(|key| locks.blocks_id(*key));
     locked.map_or(Ok(()), |key| Err(NotExecuted::Locked(key)))
+}
+
+/// Returns the keys that a read over all keys must wait for: one of each transaction that may have committed
+/// without this shard. A client may have seen its writes in another shard. Later transactions are not awaited.
+#[inline]
+pub(super) fn keys_of_unlisted_writes(
+    keyspace: &Keyspace,
+    shard: ShardId,
+    work: &Work,
+) -> Vec<KeyId> {
+    let Work::Command(command) = work else { return Vec::new() };
+    let command = command.borrowed();
+    if keyspace.locks().is_empty() || command.is_write() || command.over_all_keys().is_none() {
+        return Vec::new();
+    }
+    let mut keys = Vec::from_iter(keyspace.intents().first_keys(shard.shard));
+    keys.retain(|key| keyspace.locks().holder(*key).is_some());
+    keys
 }

@@ -112,6 +112,12 @@ impl Intents {
         self.held.iter().filter(|(it, _)| it.1 == shard).map(|(_, intent)| intent.keys.len()).sum()
     }
 
+    /// Returns one locked key of each of a shard's intents.
+    pub(crate) fn first_keys(&self, shard: u16) -> impl Iterator<Item = KeyId> {
+        let own = self.held.iter().filter(move |(it, _)| it.1 == shard);
+        own.filter_map(|(_, intent)| intent.keys.first().copied())
+    }
+
     /// Gives a coordinator that has been computing more time.
     pub(crate) fn excuse(&mut self, node: ReplicaId) {
         let own = self.held.values_mut().filter(|it| it.coordinator == Some(node));
