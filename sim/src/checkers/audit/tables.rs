@@ -17,7 +17,8 @@ use crate::workloads::commands::clock_error_ms;
 
 /// An abandoned backup snapshot is held for 30 seconds of the node's clock.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(70);
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// A prime number of milliseconds, so that no periodic task runs at every poll.
+const POLL_INTERVAL: Duration = Duration::from_millis(499);
 
 /// How far a table may grow for good.
 #[derive(Clone, Copy)]

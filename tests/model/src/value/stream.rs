@@ -18,6 +18,8 @@ pub(crate) struct Stream {
     pub(crate) max_deleted_id: Id,
     pub(crate) added_count: i64,
     pub(crate) groups: BTreeMap<Vec<u8>, Group>,
+    /// Approximate trimming then takes smaller steps.
+    pub(crate) has_had_large_entry: bool,
 }
 
 /// A consumer group.

@@ -14,6 +14,8 @@ pub(super) const SET_ID_OPTIONS: &[&str] = &["ENTRIESADDED entry-count", "MAXDEL
 
 /// Approximate trimming removes a multiple of this many entries, or all of them.
 const TRIM_STEP: usize = 100;
+/// The step is smaller once a stream has had an entry of about this size, in bytes.
+const LARGE_ENTRY_SIZE: usize = 2_500;
 const TRIM_LIMIT_DEFAULT: usize = 10_000;
 
 /// The options of `XADD` and `XTRIM`.
@@ -43,6 +45,9 @@ pub(super) fn add(it: &mut Evaluation<'_>, words: &Words) -> Outcome {
     require(id <= most)?;
     stream.entries.insert(id, fields.into());
     (stream.last_id, stream.added_count) = (id, stream.added_count + 1);
+    stream.has_had_large_entry |=
+        LARGE_ENTRY_SIZE <= fields.iter().map(|word| word.len() + 4).sum();
+    it.is_unspecified |= options.has_unknown_step(&stream);
     remove_first(options.trim_count(&stream), &mut stream);
     store(it, &words[0], stream);
     Ok(id_reply(id))
@@ -53,7 +58,10 @@ pub(super) fn trim(it: &mut Evaluation<'_>, words: &Words) -> Outcome {
     require(rest.is_empty() && options.threshold.is_some() && !options.needs_stream)?;
     let mut stream = load(it, &words[0])?.unwrap_or_default();
     let count = match it.observed {
-        Reply::Integer(count) if options.is_approximate && !it.has(Difference::TrimsByCount) => {
+        Reply::Integer(count)
+            if options.is_approximate && !it.has(Difference::TrimsByCount)
+                || options.has_unknown_step(&stream) =>
+        {
             options.trim_count_max(&stream).min(*count as usize)
         }
         _ => options.trim_count(&stream),
@@ -165,6 +173,11 @@ impl WriteOptions {
         let count = self.trim_count_max(stream);
         let is_rounded = self.is_approximate && count < stream.entries.len();
         if is_rounded { count - count % TRIM_STEP } else { count }
+    }
+
+    fn has_unknown_step(&self, stream: &Stream) -> bool {
+        let is_partial = (1..stream.entries.len()).contains(&self.trim_count_max(stream));
+        self.is_approximate && is_partial && stream.has_had_large_entry
     }
 
     fn trim_count_max(&self, stream: &Stream) -> usize {
