@@ -486,12 +486,12 @@ pub fn relocate(
     let Ok(batch) = Batch::decode(record.payload) else { return Ok(0) };
     let mut bytes = 0;
     for (index, operation) in (0..).zip(batch.operations()) {
-        let Operation::Put { key, value, .. } = operation else { continue };
+        let Operation::Put { key, value, expires_at_ms } = operation else { continue };
         let (slot, from) = (slot_of(key), (location, index));
         if !slots.contains(&slot) || !store.refers_to(slot, key, from) {
             continue;
         }
-        store.reload(slot, key, value.len(), record.position, from);
+        store.reload_expiring(slot, key, value.len(), record.position, expires_at_ms, from);
         bytes += copy_to_cold(engine, store, record.stream, slot, (key, value), from)?;
     }
     Ok(bytes)

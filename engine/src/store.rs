@@ -44,6 +44,8 @@ pub use self::sparing::EvictionPolicy;
 use self::sparing::Victims;
 pub use self::spill::Spilled;
 use self::spill_table::SpillTable;
+#[doc(hidden)]
+pub use self::spilled_expiries::DueSegment;
 pub use self::walk::{Rank, UnspilledKey};
 use crate::batch::{KEY_SIZE_MAX, VALUE_SIZE_MAX};
 use crate::buggify::{BuggifyPoint, buggify};
@@ -71,6 +73,7 @@ mod sharing;
 mod sparing;
 mod spill;
 mod spill_table;
+mod spilled_expiries;
 mod timers;
 mod walk;
 
@@ -208,7 +211,7 @@ pub struct Store {
     spill_table: SpillTable,
     policy: Policy,
     deadlines: Deadlines,
-    /// Number of keys with an expiry time.
+    /// Number of unspilled keys with an expiry time.
     volatile: usize,
     /// Number of keys in each group of slots.
     group_lens: [usize; SLOT_COUNT as usize / SLOTS_PER_GROUP],
@@ -232,6 +235,10 @@ pub struct Store {
     ordered_data_bytes: u64,
     /// See `Store::allow_ordered_spill`.
     may_spill_ordered: bool,
+    /// See `Store::allow_expiring_spill`.
+    may_spill_expiring: bool,
+    /// See `Store::keep_keys_due_by`.
+    kept_until_ms: u64,
     hidden: HiddenKeys,
     reserved_bytes: u64,
     timers: timers::Timers,
@@ -276,6 +283,8 @@ impl Store {
             ordered_index: None,
             ordered_data_bytes: 0,
             may_spill_ordered: false,
+            may_spill_expiring: false,
+            kept_until_ms: 0,
             hidden: HiddenKeys::default(),
             reserved_bytes: 0,
             timers: timers::Timers::default(),

@@ -179,6 +179,8 @@ probes! {
     /// The key of a transaction has moved to another range.
     TransactionRedirected => "split/transaction-redirected",
 
+    /// A spilled key is reloaded because it is about to expire.
+    ExpiringKeyReloaded => "storage/expiring-key-reloaded",
     /// A write spans several log entries.
     LeadingEntries => "chunks/leading-entries",
     /// A leader deletes the chunks of a removed collection.

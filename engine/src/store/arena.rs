@@ -60,7 +60,7 @@ pub(super) enum Queue {
     Main = 1,
     /// Keys whose values are only in the log. They are never evicted but may be spilled.
     Keys = 2,
-    /// Like `Keys`, but with an expiry time. They are never spilled.
+    /// Like `Keys`, but never spilled.
     Volatile = 3,
     /// The items of a `MemoryOnly` store that its policy never evicts. See `sparing`.
     Spared = 4,
@@ -115,9 +115,10 @@ const EMPTY: Chain =
 
 impl Queue {
     /// Returns the queue for a key without its value.
-    pub(super) fn without_value(header: &Header) -> Queue {
-        // The spill table has no space for a deadline or a type.
-        let may_spill = header.expires_at_ms == 0 && header.value_type == ValueType::STRING;
+    pub(super) fn without_value(header: &Header, may_spill_expiring: bool) -> Queue {
+        // The spill table has no space for a type.
+        let may_spill = header.value_type == ValueType::STRING
+            && (header.expires_at_ms == 0 || may_spill_expiring);
         if may_spill { Queue::Keys } else { Queue::Volatile }
     }
 

@@ -244,7 +244,7 @@ impl Store {
 
     fn queue_for(&mut self, hash: u64, header: &Header, is_resident: bool) -> Queue {
         if !is_resident {
-            return Queue::without_value(header);
+            return Queue::without_value(header, self.may_spill_expiring);
         } else if self.spares(header.expires_at_ms) {
             self.policy.admit_spared(self.value_count());
             return Queue::Spared;
@@ -256,7 +256,7 @@ impl Store {
         QueueSizes { young: self.queue_bytes(Queue::Young), main: self.queue_bytes(Queue::Main) }
     }
 
-    fn add_deadline(&mut self, slot: u16, tag: Tag, expires_at_ms: u64) {
+    pub(super) fn add_deadline(&mut self, slot: u16, tag: Tag, expires_at_ms: u64) {
         if expires_at_ms != 0 {
             self.volatile += 1;
             self.deadlines.insert(expires_at_ms, slot, tag);
@@ -264,7 +264,13 @@ impl Store {
     }
 
     /// Removes the expiry entry of the item at `address`, unless another key shares it.
-    fn remove_deadline(&mut self, slot: u16, tag: Tag, expires_at_ms: u64, address: ItemAddress) {
+    pub(super) fn remove_deadline(
+        &mut self,
+        slot: u16,
+        tag: Tag,
+        expires_at_ms: u64,
+        address: ItemAddress,
+    ) {
         if expires_at_ms == 0 {
             return;
         }
@@ -480,7 +486,8 @@ impl Store {
         let mut key = std::mem::take(&mut self.scratch);
         key.clear();
         key.extend_from_slice(self.key(address));
-        let new = self.push(Queue::without_value(&header), &header, &key, None);
+        let queue = Queue::without_value(&header, self.may_spill_expiring);
+        let new = self.push(queue, &header, &key, None);
         self.scratch = key;
         let found = self.index.replace(slot, tag, address, new);
         assert!(found, "every item is in the index");

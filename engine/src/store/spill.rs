@@ -19,7 +19,7 @@ use super::arena::Queue;
 use super::item::{Header, ValuePointer};
 use super::pages::{self, Entry};
 use super::segment_usage::Live;
-use super::{Rank, Store};
+use super::{Due, Rank, Store};
 use crate::Location;
 use crate::bugs::{Bug, planted};
 use crate::index::{ItemAddress, Tag};
@@ -32,6 +32,8 @@ const KEY_BYTES_MIN: u64 = 1024 * 1024;
 /// share, to allow for hash tags.
 const BUCKET_COUNT_MIN: usize = 64 * 1024;
 const BUCKET_PARTS: usize = 64;
+/// Keys that are about to expire are spilled like others if there are more than this many.
+const KEPT_DUE_COUNT_MAX: usize = 4_096;
 
 /// The information that remains about a spilled key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -85,6 +87,20 @@ impl Store {
         self.may_spill_ordered = true;
     }
 
+    /// Lets an empty store spill keys with an expiry time. The caller must then reload keys with
+    /// `reload_expiring`, and find the expired ones through `due_segments`.
+    #[doc(hidden)]
+    pub fn allow_expiring_spill(&mut self) {
+        assert!(self.is_empty(), "the queue of a key does not change");
+        self.may_spill_expiring = true;
+    }
+
+    /// Keeps the keys that expire by this time from being spilled, unless they are many.
+    #[doc(hidden)]
+    pub fn keep_keys_due_by(&mut self, time_ms: u64) {
+        self.kept_until_ms = time_ms;
+    }
+
     /// Returns the size of a key's value, or an upper bound if the key may be spilled.
     #[doc(hidden)]
     pub fn value_size_bound(&self, slot: u16, key: &[u8]) -> Option<u32> {
@@ -96,7 +112,7 @@ impl Store {
     }
 
     /// Examines up to `count_max` keys without values, oldest first, and spills them. Skips keys
-    /// that have an expiry time or a type, have changed since the last checkpoint, or are in a slot that
+    /// that have a type or, by default, an expiry time, have changed since the last checkpoint, or are in a slot that
     /// `is_held`. Returns the number spilled.
     pub fn spill(&mut self, count_max: usize, is_held: impl Fn(u16) -> bool) -> usize {
         self.spill_except(count_max, |slot, _| is_held(slot))
@@ -107,15 +123,19 @@ impl Store {
     pub fn spill_except(&mut self, count_max: usize, is_held: impl Fn(u16, Rank) -> bool) -> usize {
         let before = self.spill_table.len();
         let count = if self.may_spill() { count_max.min(self.key_only_len()) } else { 0 };
+        let keeps_due =
+            self.due(Due::default(), self.kept_until_ms).nth(KEPT_DUE_COUNT_MAX).is_none();
         for _ in 0..count {
             let address =
                 self.arena.oldest(Queue::Keys).expect("the queue has at least `count` keys");
             let (key, header) = (self.key(address), self.header(address));
             let (slot, tag) = ((self.slot_of)(key), Tag::of(self.hash(key)));
-            let spilled =
-                if is_held(slot, Rank::of(tag)) { None } else { self.try_spill(slot, &header) };
+            let is_due = (1..=self.kept_until_ms).contains(&header.expires_at_ms);
+            let is_kept = is_due && keeps_due || is_held(slot, Rank::of(tag));
+            let spilled = if is_kept { None } else { self.try_spill(slot, &header) };
             let new = match spilled {
                 Some(spilled) => {
+                    self.remove_deadline(slot, tag, header.expires_at_ms, address);
                     self.arena.kill(address);
                     spilled
                 }
@@ -129,7 +149,6 @@ impl Store {
     }
 
     fn try_spill(&mut self, slot: u16, header: &Header) -> Option<ItemAddress> {
-        assert!(header.expires_at_ms == 0, "expiring keys are never spilled");
         let count_max = BUCKET_COUNT_MIN.max(self.len() / BUCKET_PARTS);
         let bucket = self.segment_usage.bucket_at(slot)?;
         // Writing a base needs the keys, and corrupt pages may not hold this one.
@@ -151,9 +170,24 @@ impl Store {
         key: &[u8],
         value_size: usize,
         version: u64,
+        pointer: (Location, u32),
+    ) -> bool {
+        self.reload_expiring(slot, key, value_size, version, 0, pointer)
+    }
+
+    /// Like `reload`, for a key that may have an expiry time.
+    #[doc(hidden)]
+    pub fn reload_expiring(
+        &mut self,
+        slot: u16,
+        key: &[u8],
+        value_size: usize,
+        version: u64,
+        expires_at_ms: u64,
         (location, operation): (Location, u32),
     ) -> bool {
-        let header = Header::new(key, value_size, version, 0, ValuePointer { location, operation });
+        let pointer = ValuePointer { location, operation };
+        let header = Header::new(key, value_size, version, expires_at_ms, pointer);
         let is_reloaded = self.restore_key(slot, key, &header);
         if is_reloaded {
             self.evict();
@@ -181,7 +215,9 @@ impl Store {
         }
         let tag = Tag::of(self.hash(key));
         let is_match = |address: &ItemAddress| {
-            self.spill_table.has_pointer(*address, header.pointer) || planted(Bug::StaleKeyReloaded)
+            self.spill_table.has_pointer(*address, header.pointer)
+                && self.spill_table.expires(*address) == (header.expires_at_ms != 0)
+                || planted(Bug::StaleKeyReloaded)
         };
         let Some(address) = self.spilled_addresses(slot, tag).find(is_match) else { return false };
         self.remove_spilled(slot, address, Some(Live::of(header)));
@@ -189,6 +225,7 @@ impl Store {
         let new = self.push(Queue::Keys, header, key, None);
         let found = self.index.replace(slot, tag, address, new);
         assert!(found, "checked above");
+        self.add_deadline(slot, tag, header.expires_at_ms);
         true
     }
 
@@ -199,7 +236,7 @@ impl Store {
         *self.segment_usage.spilled_mut(slot) -= 1;
     }
 
-    /// Returns the number of keys without an expiry time that are in memory without their values.
+    /// Returns the number of keys that are in memory without their values, and may be spilled.
     pub fn key_only_len(&self) -> usize {
         self.arena.len(Queue::Keys)
     }
@@ -221,6 +258,13 @@ impl Store {
     #[inline]
     pub fn may_be_spilled(&self, slot: u16, key: &[u8]) -> bool {
         self.spill_table.len() != 0 && self.spilled_at(slot, self.rank(key)).next().is_some()
+    }
+
+    /// Like `may_be_spilled`, for the spilled keys that have an expiry time.
+    #[doc(hidden)]
+    pub fn may_be_spilled_with_expiry(&self, slot: u16, key: &[u8]) -> bool {
+        self.spilled_addresses(slot, Tag::of(self.hash(key)))
+            .any(|address| self.spill_table.expires(address))
     }
 
     /// Returns the spilled keys with this rank.

@@ -3,7 +3,8 @@
 //!
 //! ```text
 //! address  39       1        never set in an item's address
-//!          38 … 22  group    ─► segment, its 64 MiB window, operation index, largest record size
+//!          38 … 22  group    ─► segment, its 64 MiB window, operation index, largest record size,
+//!                              whether its keys expire
 //!          21 …  0  granule  the record starts within these 16 bytes
 //! ```
 //!
@@ -14,6 +15,7 @@ use std::collections::BTreeMap;
 
 use super::item::{Header, ValuePointer};
 use super::segment_usage::Live;
+use super::spilled_expiries::SpilledExpiries;
 use crate::index::ItemAddress;
 use crate::location::{ApproximateLocation, GRANULE_SIZE};
 
@@ -36,6 +38,7 @@ pub(super) struct SpillTable {
     vacant: Vec<u32>,
     /// Number of spilled keys.
     len: usize,
+    expiries: SpilledExpiries,
 }
 
 #[derive(Clone, Copy)]
@@ -56,13 +59,14 @@ struct GroupKey {
     operation: u32,
     window: u8,
     class: u8,
+    expires: bool,
 }
 
 impl GroupKey {
-    fn of(ValuePointer { location, operation }: ValuePointer) -> GroupKey {
+    fn of(ValuePointer { location, operation }: ValuePointer, expires: bool) -> GroupKey {
         let window = ((location.offset / GRANULE_SIZE) >> GRANULE_BITS) as u8;
         let class = ((location.size.max(SMALL_SIZE_MAX) - 1).ilog2() / 2) as u8;
-        GroupKey { segment: location.segment, operation, window, class }
+        GroupKey { segment: location.segment, operation, window, class, expires }
     }
 }
 
@@ -78,7 +82,15 @@ impl SpillTable {
 
     /// Returns the memory used, in bytes.
     pub(super) fn bytes(&self) -> u64 {
-        self.groups.len() as u64 * GROUP_BYTES
+        self.groups.len() as u64 * GROUP_BYTES + self.expiries.bytes()
+    }
+
+    pub(super) fn expiries(&self) -> &SpilledExpiries {
+        &self.expiries
+    }
+
+    pub(super) fn expiries_mut(&mut self) -> &mut SpilledExpiries {
+        &mut self.expiries
     }
 
     /// Adds a key and returns its address. Returns `None` if the key needs a new group and none is
@@ -86,13 +98,16 @@ impl SpillTable {
     pub(super) fn put(&mut self, header: &Header) -> Option<ItemAddress> {
         let pointer = header.pointer;
         assert!(GRANULE_SIZE <= pointer.location.size, "at most one value starts in a granule");
-        let group_key = GroupKey::of(pointer);
+        let group_key = GroupKey::of(pointer, header.expires_at_ms != 0);
         let number = self.numbers.get(&group_key).copied().or_else(|| self.open(group_key))?;
         let group = &mut self.groups[number as usize];
         group.size_max = group.size_max.max(pointer.location.size);
         group.value_size_max = group.value_size_max.max(header.value_size);
         group.live.add(Live::of(header));
         self.len += 1;
+        if group_key.expires {
+            self.expiries.add(group_key.segment, header.expires_at_ms);
+        }
         Some(ItemAddress(FIRST_ADDRESS | u64::from(number) << GRANULE_BITS | granule_of(pointer)))
     }
 
@@ -126,6 +141,9 @@ impl SpillTable {
         group.live.subtract(taken);
         let group_key = group.group_key;
         self.len -= 1;
+        if group_key.expires {
+            self.expiries.remove(group_key.segment);
+        }
         if self.len == 0 {
             *self = SpillTable::default();
         } else if count == 1 {
@@ -138,7 +156,13 @@ impl SpillTable {
     /// Returns whether `address` encodes this pointer.
     pub(super) fn has_pointer(&self, address: ItemAddress, pointer: ValuePointer) -> bool {
         let (number, granule) = split(address);
-        granule == granule_of(pointer) && self.groups[number].group_key == GroupKey::of(pointer)
+        let group_key = self.groups[number].group_key;
+        granule == granule_of(pointer) && group_key == GroupKey::of(pointer, group_key.expires)
+    }
+
+    /// Returns whether the key at `address` has an expiry time.
+    pub(super) fn expires(&self, address: ItemAddress) -> bool {
+        self.groups[split(address).0].group_key.expires
     }
 
     /// Returns the approximate location of the record, the operation index, and an upper bound on

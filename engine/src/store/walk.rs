@@ -120,7 +120,7 @@ impl Store {
 
     /// Returns the number of keys with an expiry time. It may be too high until flushed keys are freed.
     pub fn volatile_len(&self) -> usize {
-        self.volatile.min(self.len())
+        (self.volatile + self.spill_table.expiries().len()).min(self.len())
     }
 
     /// Returns the bytes counted against the budget: keys, values in memory, dead bytes and all

@@ -97,13 +97,11 @@ fn differing_lines(texts: [&str; 2]) -> [String; 2] {
     })
 }
 
-/// For a spilled key, only its position is known and that it has no expiry. Its value is read
-/// afterwards.
+/// For a spilled key, only its position is known. Its value is read afterwards.
 fn may_be_same([one, other]: [&KeysAtRank; 2]) -> bool {
     let mut all = one.named.clone();
     let agree = other.named.iter().all(|(key, it)| all.entry(key.clone()).or_insert(*it) == it);
-    let volatile = |it: &KeysAtRank| it.named.values().filter(|key| key.expires_at_ms != 0).count();
-    agree && volatile(one) == volatile(other) && one.count == other.count && all.len() <= one.count
+    agree && one.count == other.count && all.len() <= one.count
 }
 
 async fn read_from_all_nodes(world: &Rc<World>) {

@@ -87,6 +87,12 @@ impl Settings {
         self
     }
 
+    /// Adds a setting that `draw` leaves out.
+    pub(crate) fn and(mut self, option: &'static str, value: &str) -> Settings {
+        self.0.insert(1, (option, value.to_owned()));
+        self
+    }
+
     /// Returns the arguments of `EVENKEEL KEYSPACE` that create the keyspace.
     pub(crate) fn create(&self, name: &str, number: u8) -> String {
         format!("CREATE {name} NUMBER {number} {}", self.words(|_| true))

@@ -45,12 +45,11 @@ fn call_with_keys(resp: &mut Resp, command: &str, number: usize, value: Option<&
     resp.call(&arguments).unwrap()
 }
 
-/// Sets the 100 keys with a TTL, which prevents them from being spilled. Returns the first reply
-/// that is not `OK`, or `OK`.
-fn set_volatile(resp: &mut Resp, number: usize) -> Reply {
-    let set = |key: String| ["SET", &key, "1", "EX", "3600"].map(Vec::from).to_vec();
-    let replies = resp.pipeline(&keys(number).map(set).collect::<Vec<_>>()).unwrap();
-    replies.into_iter().find(|reply| *reply != ok()).unwrap_or_else(ok)
+/// Makes the 100 keys sets, which are never spilled. Returns the first error, or `OK`.
+fn add_sets(resp: &mut Resp, number: usize) -> Reply {
+    let add = |key: String| ["SADD", &key, "1"].map(Vec::from).to_vec();
+    let replies = resp.pipeline(&keys(number).map(add).collect::<Vec<_>>()).unwrap();
+    replies.into_iter().find(|reply| *reply != Reply::Integer(1)).unwrap_or_else(ok)
 }
 
 /// Keys that cannot be spilled stay in memory, so the node must reject new ones before it and its
@@ -62,7 +61,7 @@ fn keys_beyond_the_memory_limit_are_rejected_until_deletes_free_memory() {
     let (node, mut resp) = start(&temp, &[("EVENKEEL_KEYSPACES_DEFAULT_MEMORY_MAX", "1 MiB")]);
     let mut count = 0;
     let refusal = loop {
-        match set_volatile(&mut resp, count) {
+        match add_sets(&mut resp, count) {
             reply if reply == ok() => count += 1,
             other => break other,
         }

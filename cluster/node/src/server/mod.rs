@@ -15,7 +15,7 @@ use crate::cluster::{Admin, BackupClient, Membership, ReplicaGc, Resolver, Split
 use crate::context::NodeContext;
 use crate::gossip::Gossip;
 use crate::health::{Health, LeaderReports, PeerHealth, ReportGossip, SettingsReports, Summaries};
-use crate::maintenance::{Checkpointer, Compactor, Scrubber};
+use crate::maintenance::{Checkpointer, Compactor, ExpirySweep, Scrubber};
 use crate::memory_pool::MemoryPool;
 use crate::multi_master::MultiMaster;
 use crate::placement::{KnownMembers, Placement};
@@ -95,6 +95,7 @@ pub struct Node {
     pub(crate) checkpointer: Rc<Checkpointer>,
     pub(crate) compactor: Rc<Compactor>,
     pub(crate) scrubber: Rc<Scrubber>,
+    pub(crate) expiry_sweep: Rc<ExpirySweep>,
 
     pub(crate) reply_sizes: Rc<ReplySizes>,
     pub(crate) forward_server: Rc<ForwardServer>,

@@ -17,7 +17,7 @@ use crate::health::{
     ClockChecks, ClusterChecks, Health, LeaderReports, PeerHealth, ReportGossip, SettingsReports,
     StorageChecks, Summaries,
 };
-use crate::maintenance::{Checkpointer, Compactor, Scrubber};
+use crate::maintenance::{Checkpointer, Compactor, ExpirySweep, Scrubber};
 use crate::memory_pool::MemoryPool;
 use crate::multi_master::MultiMaster;
 use crate::placement::{KnownMembers, Placement};
@@ -206,6 +206,7 @@ pub(super) fn assemble(
     Rc::new(Node {
         version_salt: Default::default(),
         report_gossip: ReportGossip::new(&peers, &placement, &leader_reports, &settings_reports),
+        expiry_sweep: ExpirySweep::new(&context, &storage, &groups),
         resolver: Resolver::new(&context, &groups, &client),
         context,
         storage,

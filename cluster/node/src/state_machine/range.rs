@@ -148,7 +148,7 @@ pub(crate) fn read_range(
         }
         examined += 1;
         let Some(now_ms) = time_of(slot) else { return ControlFlow::Continue(()) };
-        // A spilled key is a string without a TTL.
+        // A spilled key is a string.
         let found = match store.may_be_spilled(slot, key) {
             true => store.peek_unspilled(slot, key).map(|it| (it, store.value_type(slot, key))),
             false => Some(store.peek_typed(slot, key).expect("an ordered key is in the store")),
@@ -170,7 +170,9 @@ pub(crate) fn read_range(
             return ControlFlow::Break(());
         }
         let Some((found, _)) = found else {
-            spilled.extend(has_value.then(|| key.clone()));
+            if has_value || store.may_be_spilled_with_expiry(slot, &key) {
+                spilled.push(key.clone());
+            }
             part.items.insert(key, None);
             return ControlFlow::Continue(());
         };

@@ -364,13 +364,16 @@ impl KeySpill {
         let batch = Batch::decode(&record.payload).ok();
         let operations: Vec<Operation<'_>> = batch.iter().flat_map(Batch::operations).collect();
         for &Spilled { slot, operation, .. } in keys {
-            if let Some(&Operation::Put { key, value, .. }) = operations.get(operation as usize) {
+            if let Some(&Operation::Put { key, value, expires_at_ms }) =
+                operations.get(operation as usize)
+            {
                 let pointer = (record.location, operation);
-                self.storage.store_of_mut(group).reload(
+                self.storage.store_of_mut(group).reload_expiring(
                     slot,
                     key,
                     value.len(),
                     record.position,
+                    expires_at_ms,
                     pointer,
                 );
                 if self.storage.store_of(group).refers_to(slot, key, pointer) {

@@ -5,6 +5,7 @@
 //! | `range_budget` | the memory budget that the ranges of a keyspace share |
 //! | `stores` | the store of each keyspace |
 //! | `read` | reads of records and values from the log |
+//! | `segment_scan` | sequential reads of the live values in a segment |
 //! | `quota` | admission of writes by free disk space and memory |
 //! | `key_spill` | spilling keys from memory and reloading them |
 //! | `checkpoint` | checkpoint requests |
@@ -52,6 +53,7 @@ mod loading;
 mod quota;
 mod range_budget;
 mod read;
+mod segment_scan;
 mod stores;
 mod uncommitted;
 

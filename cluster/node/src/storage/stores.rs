@@ -49,7 +49,7 @@ impl Stores {
     }
 
     #[inline]
-    pub(super) fn id_of(&self, group: u32) -> StoreId {
+    pub(crate) fn id_of(&self, group: u32) -> StoreId {
         StoreId::of(group, |id| self.others.contains(id))
     }
 
@@ -106,6 +106,7 @@ pub(crate) fn new_store(shards: Shards, memory_bytes_max: u64, eviction: Evictio
     let tier = Tier::BackedByLog;
     let mut store =
         Store::new(StoreOptions { tier, memory_bytes_max, eviction, slot_of: slots::slot });
+    store.allow_expiring_spill();
     if shards.are_ranges() {
         store.enable_ordered_index();
         store.allow_ordered_spill();

@@ -31,12 +31,11 @@ fn full_memory_is_reported_until_keys_are_deleted() {
         config.default_memory_bytes = 4 << 20;
         let node = Node::start(config, Box::new(MemoryDisk::new())).await.unwrap();
         serving(&[&node]).await;
-        // Keys with a TTL are never spilled.
+        // Collections are never spilled.
         for index in 0.. {
             assert!(index < 5_000, "no write was refused");
-            let reply =
-                run(&node, &["SET", &format!("{{tag}}{index:4000}"), "v", "EX", "900"]).await;
-            if reply != Reply::OK {
+            let reply = run(&node, &["SADD", &format!("{{tag}}{index:4000}"), "v"]).await;
+            if reply != Reply::Integer(1) {
                 assert_eq!(reply.error_kind(), Some(ErrorKind::OutOfMemory), "{reply:?}");
                 break;
             }

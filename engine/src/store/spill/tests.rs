@@ -204,3 +204,55 @@ fn keys_are_not_spilled_while_they_leave_half_to_values() {
     keys.store.set_memory_bytes_max(10 << 20);
     assert!(!keys.store.wants_spill());
 }
+
+/// Returns a store whose `count` spilled keys expire at 1,000 ms plus their number.
+fn spilled_with_expiry(count: u32) -> Keys {
+    let mut keys = Keys::new(0);
+    keys.store.allow_expiring_spill();
+    for number in 0..count {
+        let (key, at_ms) = (number.to_string().into_bytes(), 1_000 + u64::from(number));
+        keys.store.put_pointer(slot_of(&key), &key, 1_000, 7, at_ms, pointer(number));
+    }
+    keys.checkpoint();
+    assert_eq!(keys.spill(), count as usize);
+    keys
+}
+
+#[test]
+fn a_spilled_key_leaves_the_expiry_index_and_returns_with_its_expiry_time() {
+    let mut keys = spilled_with_expiry(100);
+    let due_count = |store: &Store| store.due(Due::default(), 5_000).count();
+    assert_eq!((keys.store.volatile_len(), due_count(&keys.store)), (100, 0));
+    assert!(keys.store.may_be_spilled_with_expiry(slot_of(b"5"), b"5"));
+    assert!(!keys.store.reload(slot_of(b"5"), b"5", 1_000, 7, pointer(5)), "it would never expire");
+    assert!(keys.store.reload_expiring(slot_of(b"5"), b"5", 1_000, 7, 1_005, pointer(5)));
+    assert_eq!((keys.store.volatile_len(), due_count(&keys.store)), (100, 1));
+    keys.store.keep_keys_due_by(1_005);
+    assert_eq!(keys.spill(), 0, "it is about to expire");
+
+    keys.pages.iter().for_each(|page| keys.store.reload_page(page).unwrap());
+    assert_eq!(keys.store.expire(1_049, usize::MAX), 50);
+    assert_eq!(keys.spill(), 50);
+    keys.store.clear_slots(ALL);
+    assert_eq!((keys.store.volatile_len(), keys.store.due_segments(u64::MAX).count()), (0, 0));
+}
+
+#[test]
+fn a_segment_is_due_with_its_first_key_and_urgent_with_half_of_them() {
+    let Keys { mut store, .. } = spilled_with_expiry(1_000);
+    let urgency = |store: &Store, at_ms| store.due_segments(at_ms).next().map(|due| due.is_urgent);
+    let found = [999, 1_000, 1_400, 1_600].map(|at_ms| urgency(&store, at_ms));
+    assert_eq!(found, [None, Some(false), Some(false), Some(true)]);
+
+    store.begin_expiry_sweep(1);
+    for number in 0..1_000 {
+        let (key, at_ms) = (number.to_string().into_bytes(), 1_000 + u64::from(number));
+        if number < 900 {
+            assert!(store.reload_expiring(slot_of(&key), &key, 1_000, 7, at_ms, pointer(number)));
+        } else {
+            store.note_spilled_expiry(1, at_ms);
+        }
+    }
+    let found = [1_899, 1_990, 1_999].map(|at_ms| urgency(&store, at_ms));
+    assert_eq!(found, [None, Some(false), Some(true)], "few keys are left");
+}

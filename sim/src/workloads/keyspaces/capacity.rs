@@ -61,8 +61,15 @@ async fn fill_and_free(world: &World, mode: Replication) -> Result<(), String> {
         // A node that is reconfigured may have started without the limit.
         _ if world.plan.knobs.log_size_max != 0 && world.plan.knobs.reconfigured => return Ok(()),
         _ if world.plan.knobs.log_size_max != 0 => (1, 0, 30_000),
-        _ => {
-            // Keys without a TTL would be spilled to disk without end.
+        // Other keys than these would be spilled to disk without end.
+        Replication::Paxos if world.plan.knobs.setting(Setting::ClusterVersion).is_some() => {
+            return Ok(());
+        }
+        Replication::Paxos => {
+            settings = settings.and("ORDERED", "yes");
+            (8, 4_000, 1)
+        }
+        Replication::MultiMaster => {
             settings = settings.with("DEFAULT-TTL-MS", DEFAULT_TTL_MS_MAX);
             (8, 4_000, 1)
         }

@@ -253,7 +253,7 @@ impl Draft<'_> {
         keys
     }
 
-    /// Looks up a key of the ordered index. A spilled one has no TTL.
+    /// Looks up a key of the ordered index. A spilled one counts as unexpired, as it does for `DBSIZE`.
     fn unspilled(&self, key: &[u8]) -> Option<Found<'_>> {
         self.store.peek_unspilled(slots::slot(key), key)
     }

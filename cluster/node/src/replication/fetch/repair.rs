@@ -266,9 +266,17 @@ impl ValueFetcher {
     /// moved meanwhile. Waits for a running checkpoint. Returns `false` if the log has no space or
     /// the node is stopping.
     async fn rewrite(&self, number: u32, lost: &Lost, value: &[u8]) -> bool {
+        let mut hold = Hold::default();
         loop {
             if self.context.is_stopping() || self.quota.is_out_of_space_to_move() {
                 return false;
+            }
+            if self.storage.store_of(number).may_be_spilled_with_expiry(lost.slot, &lost.key) {
+                // Only the index page still has its expiry time.
+                if self.spill.reload_bucket(number, lost.slot, &mut hold).await.is_none() {
+                    return false;
+                }
+                continue;
             }
             if !self.storage.is_checkpointing() {
                 match self.try_rewrite(number, lost, value) {

@@ -78,7 +78,7 @@ const SUBJECTS: &[Subject] = &[
         "consensus/ paxos/ raft/ storage/ consensus/batch- consensus/writes-",
         &[Workload(Commands), Sometimes(3, &Knob("ranges")), REDIRECT],
     ),
-    durable(1, CONSENSUS, &[Knob("timed_keys")]),
+    durable(1, "consensus/ paxos/ raft/ storage/ storage/expiring-", &[Knob("timed_keys")]),
     durable(1, CONSENSUS, &[Knob("flushes")]),
     durable(1, "storage/", &[Knob("cache_disk")]),
     durable(3, CONSENSUS, &[Workload(PubSub)]),
@@ -127,7 +127,7 @@ const NEEDS: &[(&str, &[Need])] = &[
     ),
     ("storage/write- storage/segments-", &[SmallLog]),
     ("storage/write-", &[Cause(Family::FullDisks)]),
-    ("storage/apply- storage/damaged- chunks/chunk-read-", &[ColdValues]),
+    ("storage/apply- storage/damaged- storage/expiring- chunks/chunk-read-", &[ColdValues]),
     ("storage/damaged-", &[Cause(Family::DiskLies)]),
     (
         "consensus/batch- consensus/writes- transaction/intent-ext transaction/intent-cont \
