@@ -25,6 +25,9 @@ use self::chunk_tables::ChunkTables;
 pub use self::chunk_tables::{ChunkTable, OpenTable, TableEvictionListener};
 use self::deadlines::Deadlines;
 pub use self::deadlines::Due;
+use self::disk_eviction::DiskEviction;
+#[doc(hidden)]
+pub use self::disk_eviction::EvictedKeys;
 use self::flush::Flushed;
 use self::hidden::HiddenKeys;
 use self::item::{Header, ValuePointer};
@@ -60,6 +63,7 @@ mod capacity;
 mod change;
 mod chunk_tables;
 mod deadlines;
+mod disk_eviction;
 mod flush;
 mod hidden;
 mod item;
@@ -239,6 +243,7 @@ pub struct Store {
     may_spill_expiring: bool,
     /// See `Store::keep_keys_due_by`.
     kept_until_ms: u64,
+    disk_eviction: DiskEviction,
     hidden: HiddenKeys,
     reserved_bytes: u64,
     timers: timers::Timers,
@@ -285,6 +290,7 @@ impl Store {
             may_spill_ordered: false,
             may_spill_expiring: false,
             kept_until_ms: 0,
+            disk_eviction: DiskEviction::default(),
             hidden: HiddenKeys::default(),
             reserved_bytes: 0,
             timers: timers::Timers::default(),
@@ -606,8 +612,9 @@ impl Store {
         self.access_count += 1;
         self.policy.record_access(hash);
         let mut address = self.find_checked(slot, Tag::of(hash), key);
-        if address.is_none() {
-            self.policy.record_miss(hash, self.arena.resident_len());
+        match address {
+            Some(_) => self.disk_eviction.note_read(hash),
+            None => self.policy.record_miss(hash, self.arena.resident_len()),
         }
         if self.policy.samples(hash) {
             self.record_sampled_lookup(hash, address);

@@ -274,6 +274,7 @@ async fn run_phases(world: &Rc<World>) {
     tracking::start_all(world);
     named::start::<redis_port::Client>(world);
     named::start::<leases::Client>(world);
+    named::start::<keyspaces::eviction::Client>(world);
     preparation::start(world);
     injector::start(world);
     simulated::sleep_true(world.plan.duration).await;

@@ -129,6 +129,10 @@ planted_bugs! {
     // Eviction
     /// A `volatile-*` policy also evicts keys without a TTL.
     SparedKeyEvicted => "node/spared-key-evicted",
+    /// Eviction from a full disk also takes the keys of keyspaces that refuse writes.
+    RefusingKeyspaceEvicted => "node/refusing-keyspace-evicted",
+    /// A full replica asks for eviction only in the shards that it leads.
+    FullFollowerSilent => "node/full-follower-silent",
 
     // Pub/sub and client tracking
     /// An in-memory keyspace does not report the keys that expire or are evicted.

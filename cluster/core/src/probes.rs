@@ -179,6 +179,14 @@ probes! {
     /// The key of a transaction has moved to another range.
     TransactionRedirected => "split/transaction-redirected",
 
+    /// A leader proposes the deletion of keys that a full replica has chosen.
+    KeysEvicted => "eviction/keys-evicted",
+    /// A follower asks its leader to evict keys.
+    FollowerEvicts => "eviction/follower-evicts",
+    /// A key that is due for eviction stays, because it was read recently.
+    RecentKeySpared => "eviction/recent-key-spared",
+    /// A write waits until eviction has made room.
+    WriteWaitsForEviction => "eviction/write-waits",
     /// A spilled key is reloaded because it is about to expire.
     ExpiringKeyReloaded => "storage/expiring-key-reloaded",
     /// A write spans several log entries.

@@ -124,6 +124,13 @@ impl NodeContext {
         feature.version() <= self.cluster_version.get()
     }
 
+    /// Returns whether a durable keyspace deletes keys to make room.
+    pub(crate) fn evicts(&self, keyspace: KeyspaceId) -> bool {
+        let settings = self.settings().of(keyspace);
+        (settings.evicts_from_log() || PlantedBug::RefusingKeyspaceEvicted.is_planted())
+            && self.supports(Feature::Eviction)
+    }
+
     /// Returns whether the strings of a keyspace may get chunks.
     pub(crate) fn chunks_strings(&self, keyspace: KeyspaceId) -> bool {
         let is_suited = |it: &OpenKeyspace| it.mode != Mode::MultiMaster && !it.shards.are_ranges();

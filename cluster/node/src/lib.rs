@@ -12,6 +12,7 @@
 //! | `recovery` | log replay, lazy loading, log repair, export |
 //! | `primary_replica` | primary-replica keyspaces: routing, replication, refills, `FLUSHALL` on all nodes |
 //! | `multi_master` | multi-master keyspaces: quorum reads and writes, hints, anti-entropy, moves |
+//! | `eviction` | chooses the keys that a full Paxos or Raft keyspace deletes |
 //! | `router` | dispatch by shard, retries, forwarded requests |
 //! | `maintenance` | checkpoints, compaction, scrubbing |
 //! | `snapshot` | follower catch-up, sending and receiving snapshots, backups |
@@ -45,6 +46,7 @@ mod diagnostics;
 mod encoding;
 pub mod error;
 mod evaluation;
+mod eviction;
 #[doc(hidden)]
 pub mod fuzzing;
 mod gossip;

@@ -67,6 +67,13 @@ impl Engine {
         self.segments.free_space().saturating_add(self.main_free_space())
     }
 
+    /// Returns how many bytes of segments the size limit and the device allow, without the withheld part of the
+    /// reserve. Returns `None` if no limit is known.
+    #[doc(hidden)]
+    pub fn capacity(&self) -> Option<u64> {
+        self.segments.capacity(self.disk_io.disk.available_bytes())
+    }
+
     /// Returns the most that `free_space` can be after `grant_space`.
     pub(crate) fn free_space_max(&self) -> u64 {
         match self.segments.has_reserve() {

@@ -154,6 +154,7 @@ impl Store {
         if self.tier == Tier::BackedByLog {
             self.segment_usage.add_value(&header);
             self.segment_usage.add_key(slot, key.len());
+            self.disk_eviction.pass(self.index.len());
             if header.is_changed {
                 self.segment_usage.changed(slot, tag, key.len());
             }

@@ -77,6 +77,11 @@ impl EvictionPolicy {
         self.eviction
     }
 
+    /// Returns whether the keys that expire first are evicted first.
+    pub fn evicts_by_expiry(self) -> bool {
+        self.victims == Victims::ExpiringFirst
+    }
+
     /// Returns whether only keys with a TTL are evicted.
     pub fn spares_keys(self) -> bool {
         self.victims != Victims::All

@@ -133,6 +133,7 @@ impl Store {
             + index
             + self.deadlines.bytes()
             + self.policy.bytes()
+            + self.disk_eviction.bytes()
             + self.reserved_bytes
     }
 

@@ -221,6 +221,7 @@ pub(crate) fn config(world: &World, index: NodeIndex) -> NodeConfig {
     let heartbeat = knobs.heartbeat_us;
     // Derived from the seed directly, so that a repro file needs no setting for it.
     let eviction = EVICTION_POLICIES[(world.plan.seed % EVICTION_POLICIES.len() as u64) as usize];
+    let has_small_log = index == world.plan.victim && knobs.has_workload(NamedWorkload::Eviction);
     NodeConfig {
         name: node_name(index),
         cluster: ClusterConfig {
@@ -248,7 +249,7 @@ pub(crate) fn config(world: &World, index: NodeIndex) -> NodeConfig {
         },
         engine: evenkeel_engine::Options {
             segment_size: knobs.segment_size,
-            log_size_max: knobs.log_size_max,
+            log_size_max: knobs.log_size_max / if has_small_log { 2 } else { 1 },
             chunk_size: knobs.chunk_size,
             compress: knobs.compress,
             encryption: knobs.encrypt.then(|| encryption(world, index)),

@@ -115,6 +115,7 @@ async fn check_further_faults(world: &Rc<World>) {
     topology::check(world).await;
     keyspaces::failover::check(world).await;
     keyspaces::capacity::check(world).await;
+    keyspaces::eviction::check(world).await;
 }
 
 pub(crate) async fn is_done_within(limit: Duration, work: impl Future<Output = ()>) -> bool {

@@ -25,6 +25,7 @@ use crate::simulation::{World, world};
 
 pub(crate) mod capacity;
 mod client;
+pub(crate) mod eviction;
 pub(crate) mod failover;
 pub(crate) mod losses;
 pub(crate) mod multi_master;

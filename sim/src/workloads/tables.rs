@@ -88,6 +88,7 @@ impl Settings {
     }
 
     /// Adds a setting that `draw` leaves out.
+    #[cfg(madsim)]
     pub(crate) fn and(mut self, option: &'static str, value: &str) -> Settings {
         self.0.insert(1, (option, value.to_owned()));
         self

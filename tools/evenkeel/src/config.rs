@@ -50,7 +50,7 @@ const NAME_SIZE_MAX: usize = 64;
 /// Smallest budget that holds one maximum-size value and its index.
 const MEMORY_SIZE_MIN: u64 = 1 << 20;
 /// Sixteen minimum-size segments. With fewer, the compaction reserve takes too large a share.
-const DISK_SIZE_MIN: u64 = 64 << 20;
+pub(crate) const DISK_SIZE_MIN: u64 = 64 << 20;
 /// Largest size that the disk tier's index can address.
 const CACHE_DISK_SIZE_MAX: u64 = 1 << 40;
 /// One hour.
@@ -167,11 +167,28 @@ pub(crate) struct Keyspaces {
 pub(crate) struct Keyspace {
     #[serde(deserialize_with = "value::budget", serialize_with = "value::write_budget")]
     pub memory_max: ByteSize,
+    pub when_full: WhenFull,
     pub eviction: Eviction,
     pub default_ttl: keyspace_settings::Ttl,
     #[serde(deserialize_with = "value::percent")]
     pub ttl_jitter_percent: u8,
     pub ordered: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum WhenFull {
+    Refuse,
+    Evict,
+}
+
+impl From<WhenFull> for evenkeel_node::api::WhenFull {
+    fn from(setting: WhenFull) -> Self {
+        match setting {
+            WhenFull::Refuse => Self::Refuse,
+            WhenFull::Evict => Self::Evict,
+        }
+    }
 }
 
 /// A `Keyspace` with an optional disk tier.
@@ -433,8 +450,10 @@ impl Config {
             ))
         })?;
         self.check_numbers()?;
-        ensure(!self.keyspaces.default.eviction.policy().spares_keys(), || {
-            "a `volatile-*` policy does not apply to `keyspaces.default`, which evicts no key"
+        let Keyspace { eviction, when_full, .. } = self.keyspaces.default;
+        ensure(when_full == WhenFull::Evict || !eviction.policy().spares_keys(), || {
+            "a `volatile-*` policy does not apply to `keyspaces.default`, which evicts no key unless \
+             `when_full` is `evict`"
                 .to_owned()
         })?;
         self.keyspaces.declared.check()?;

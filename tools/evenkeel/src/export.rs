@@ -5,7 +5,7 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use evenkeel_core::placement::catalog::{KeyspaceEntry, KeyspaceId, Mode};
+use evenkeel_core::placement::catalog::{KeyspaceEntry, KeyspaceId, Mode, WhenFull};
 use evenkeel_engine::EngineError;
 use evenkeel_engine::inspect::open_read_only;
 use evenkeel_gateway::backup::{ACCOUNTS_KEY, encode_manifest};
@@ -231,6 +231,7 @@ fn definition(entry: &KeyspaceEntry) -> Keyspace {
     .with_partitioner(entry.partitioner.name())
     .with_split_size(entry.ranges().next().map(|_| entry.split_size))
     .with_options(entry.ttl_jitter_percent, entry.is_ordered)
+    .with_eviction(entry.when_full == WhenFull::Evict)
 }
 
 fn format_text(report: &Report) -> String {

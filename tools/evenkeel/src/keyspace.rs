@@ -320,6 +320,9 @@ fn format_details(Details { keyspace, placement, ranges }: &Details<'_>) -> Stri
             keyspace.altered.join(", ")
         ));
     }
+    if keyspace.is_cache_on_disk() {
+        text.push_str("a cache on disk: evicts its oldest keys when it is full\n");
+    }
     if keyspace.ttl_jitter_percent != 0 {
         text.push_str(&format!("TTLs are shortened by up to {}%\n", keyspace.ttl_jitter_percent));
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use evenkeel_client::Denial;
 use evenkeel_node::api::redis_port::is_database;
-use evenkeel_node::api::{KEYSPACE_NAMES, Mode, printable};
+use evenkeel_node::api::{KEYSPACE_NAMES, Mode, WhenFull, printable};
 use evenkeel_wire::reply::Reply;
 use serde::Serialize;
 
@@ -36,6 +36,8 @@ pub(crate) struct Keyspace {
     /// The memory of all keyspaces on the node that answered, if it has a limit.
     pub memory_pool_bytes: Option<u64>,
     pub eviction: String,
+    /// Set only in a Paxos or Raft keyspace.
+    pub when_full: Option<String>,
     pub default_ttl_ms: u64,
     pub acks: Option<String>,
     pub conflicts: Option<String>,
@@ -82,6 +84,10 @@ impl Keyspace {
         if self.memory_auto { AUTO } else { ByteSize(self.memory_bytes_max) }
     }
 
+    pub(crate) fn is_cache_on_disk(&self) -> bool {
+        self.when_full.as_deref() == Some(WhenFull::Evict.name())
+    }
+
     pub(crate) fn uses_consensus(&self) -> bool {
         self.replication.parse().is_ok_and(Mode::uses_consensus)
     }
@@ -113,6 +119,7 @@ impl Keyspace {
                 default_ttl: Some(Ttl(self.default_ttl_ms)),
                 eviction: Some(self.eviction.clone()),
                 ttl_jitter_percent: Some(self.ttl_jitter_percent),
+                when_full: self.when_full.as_ref().and_then(|name| name.parse().ok()),
                 acks: self.acks.as_ref().and_then(|acks| acks.parse().ok()),
                 consistency: self.consistency.as_ref().and_then(|name| name.parse().ok()),
             },
@@ -199,6 +206,7 @@ pub(crate) fn parse(reply: &Reply) -> Vec<Keyspace> {
         memory_auto: number::<u8>(reply, "memory_auto") == 1,
         memory_pool_bytes: optional_number(reply, "memory_pool_here"),
         eviction: optional(reply, "eviction").unwrap_or_default(),
+        when_full: optional(reply, "when_full"),
         default_ttl_ms: number(reply, "default_ttl_ms"),
         acks: optional(reply, "acks"),
         conflicts: optional(reply, "conflicts"),

@@ -205,6 +205,8 @@ async fn start(
     options.cache_disk = cache_disk(config, encryption.as_ref())?;
     options.default_ttls_ms =
         [config.keyspaces.default.default_ttl.0, config.keyspaces.cache.default_ttl.0];
+    options.default_policy = Some(config.keyspaces.default.eviction.policy());
+    options.default_when_full = config.keyspaces.default.when_full.into();
     options.cache_policy = Some(config.keyspaces.cache.eviction.policy());
     options.memory_pool_bytes = config.memory_pool_bytes();
     options.profile = config.node.profile();

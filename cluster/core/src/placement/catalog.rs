@@ -28,6 +28,7 @@ pub use self::ranges::{
 };
 pub use self::rebalancing::Rebalancing;
 use self::redis_port::{RedisState, VERSION_REDIS_PORT};
+pub use self::when_full::WhenFull;
 use super::slots::SLOT_COUNT;
 use super::{MapError, NAME_SIZE_MAX, NodeInfo, PlacementMap, VOTER_COUNT_MAX};
 use crate::consensus::{Configuration, ReplicaId};
@@ -49,6 +50,7 @@ mod rebalancing;
 pub mod redis_port;
 #[cfg(test)]
 mod tests;
+mod when_full;
 
 /// The cluster version of release 0.1.0, which has only the built-in keyspaces.
 pub const VERSION_FIRST: u32 = 1;
@@ -200,6 +202,8 @@ pub struct KeyspaceEntry {
     pub memory_bytes_max: u64,
     /// The name of the eviction policy.
     pub eviction: String,
+    /// What a Paxos or Raft keyspace does when it is full.
+    pub when_full: WhenFull,
     /// The TTL of a key that is written without one, in milliseconds, or 0 for none.
     pub default_ttl_ms: u64,
     /// The percentage by which a relative TTL is shortened at most.
@@ -496,7 +500,9 @@ impl KeyspaceEntry {
         }
         self.validate_ranges(&map.catalog)?;
         options::check_ttls(self.default_ttl_ms, self.ttl_jitter_percent.into())?;
-        options::check_eviction(&self.eviction, self.mode, map.catalog.version)?;
+        options::check_eviction(&self.eviction, map.catalog.version)?;
+        self.when_full.check_policy(self.mode, &self.eviction)?;
+        self.when_full.validate(self.mode, map.catalog.version)?;
         if self.shards.is_empty() != (self.mode == Mode::Local)
             || usize::from(SHARD_COUNT_MAX) < self.shards.len()
         {

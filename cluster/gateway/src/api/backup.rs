@@ -14,7 +14,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use evenkeel_node::api::{
     Consistency, Execution, KeyspaceInfo, Mode, Operated, Operation as Command, PipelineOrder,
-    SnapshotBegun,
+    SnapshotBegun, WhenFull,
 };
 use evenkeel_node::command::scan;
 use evenkeel_node::node::Node;
@@ -308,7 +308,8 @@ fn define(info: &KeyspaceInfo) -> Option<Keyspace> {
     }
     .with_partitioner(info.partitioner.unwrap_or_default().name())
     .with_split_size(info.split_size);
-    Some(keyspace.with_options(info.ttl_jitter_percent, info.is_ordered))
+    let evicts = info.when_full == Some(WhenFull::Evict);
+    Some(keyspace.with_options(info.ttl_jitter_percent, info.is_ordered).with_eviction(evicts))
 }
 
 /// Returns the siblings of a key as a backup holds them.

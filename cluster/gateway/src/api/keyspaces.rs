@@ -38,6 +38,8 @@ pub(crate) struct Keyspace {
     pub(crate) memory_auto: bool,
     /// The eviction policy.
     pub(crate) eviction: &'static str,
+    /// `refuse` or `evict`, in a Paxos or Raft keyspace.
+    pub(crate) when_full: Option<&'static str>,
     /// The TTL of a key that is written without one, or 0 for none.
     pub(crate) default_ttl_ms: u64,
     /// The percentage by which a relative TTL is shortened at most.
@@ -58,6 +60,14 @@ pub(crate) struct Keyspace {
     pub(crate) node_keys: u64,
     /// The memory that they use.
     pub(crate) node_memory_bytes: u64,
+    /// The lookups on that node that have found their key, since its start.
+    pub(crate) node_hits: u64,
+    /// Those that have not.
+    pub(crate) node_misses: u64,
+    /// The keys that its copies have lost to eviction, since its start.
+    pub(crate) node_evicted_keys: u64,
+    /// With `when_full` `evict`, the time since the latest evicted keys were written.
+    pub(crate) eviction_age_ms: Option<u64>,
 }
 
 /// The settings of a keyspace. An omitted one gets its default, or keeps its value in an update.
@@ -82,6 +92,9 @@ pub(crate) struct KeyspaceSettings {
     /// `fifo`, `lru`, `lfu`, `s3-fifo`, `auto` or `none`. With the prefix `volatile-`, or with `volatile-ttl`, a cache spares the keys without a TTL.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) eviction: Option<String>,
+    /// What a Paxos or Raft keyspace does when a replica's disk or memory is full: `refuse` writes, or `evict` its oldest keys.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) when_full: Option<String>,
     /// The TTL of a key that is written without one, or 0 for none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) default_ttl_ms: Option<u64>,
@@ -244,6 +257,7 @@ impl KeyspaceSettings {
         options.ttl_jitter_percent = self.ttl_jitter_percent;
         options.is_ordered = self.ordered;
         options.resets = self.reset == Some(true);
+        options.when_full = choice(self.when_full.as_deref())?;
         options.acks = choice(self.acks.as_deref())?;
         options.conflicts = choice(self.conflicts.as_deref())?;
         options.partitioner = choice(self.partitioner.as_deref())?;
@@ -282,6 +296,7 @@ fn describe(info: &KeyspaceInfo) -> Keyspace {
         memory_max_bytes: info.status.bytes_max,
         memory_auto: !info.has_budget,
         eviction: info.status.eviction,
+        when_full: info.when_full.map(|setting| setting.name()),
         default_ttl_ms: info.default_ttl_ms,
         ttl_jitter_percent: info.ttl_jitter_percent,
         ordered: info.is_ordered,
@@ -292,6 +307,10 @@ fn describe(info: &KeyspaceInfo) -> Keyspace {
         split_size_bytes: info.split_size,
         node_keys: info.status.keys,
         node_memory_bytes: info.status.bytes_used,
+        node_hits: info.status.hits,
+        node_misses: info.status.misses,
+        node_evicted_keys: info.evicted_keys,
+        eviction_age_ms: info.eviction_age_ms,
     }
 }
 

@@ -64,7 +64,7 @@ pub(super) fn selected_policy<S: Service>(
 ) -> Option<String> {
     let selected = keyspaces.iter().find(|it| it.number == ctx.session.keyspace)?;
     let is_database = ctx.shared.cluster_database(ctx.client, selected.number).is_some();
-    (is_database || !selected.mode.is_durable()).then(|| redis_port::policy_name(Some(selected)))
+    (is_database || selected.is_cache()).then(|| redis_port::policy_name(Some(selected)))
 }
 
 pub(super) fn get(settings: &Settings, environment: &Environment, patterns: &[&[u8]]) -> Reply {
@@ -127,8 +127,7 @@ fn plan<S: Service>(
     for keyspace in keyspaces.iter().filter(|_| budget.is_some() || policy.is_some()) {
         let mut options = KeyspaceOptions::default();
         options.memory_bytes_max = budget;
-        options.eviction =
-            policy.filter(|_| !keyspace.mode.is_durable()).map(|it| it.name().to_owned());
+        options.eviction = policy.filter(|_| keyspace.is_cache()).map(|it| it.name().to_owned());
         change.alterations.push((keyspace.name.clone(), options));
     }
     Ok(change)
@@ -153,19 +152,19 @@ fn new_budget(
     }
 }
 
-/// A durable keyspace evicts no key, so it has `noeviction` already.
+/// A keyspace that is no cache has `noeviction` already. Only `when_full` makes it one.
 fn new_policy(text: &str, keyspaces: &[KeyspaceInfo]) -> Result<Option<EvictionPolicy>, String> {
     let Some(policy) = EvictionPolicy::parse(text) else {
         let names = Vec::from_iter(EvictionPolicy::all().map(EvictionPolicy::redis_name));
         return Err(format!("argument(s) must be one of the following: {}", names.join(", ")));
     };
     let first = first_of(keyspaces)?;
-    if first.mode.is_durable() && policy.redis_name() == redis_port::policy_name(Some(first)) {
+    if !first.is_cache() && policy.redis_name() == redis_port::policy_name(Some(first)) {
         return Ok(None);
-    } else if first.mode.is_durable() {
+    } else if !first.is_cache() {
         return Err(format!(
-            "the keyspace `{}` is durable and evicts no key: use a cache such as `shared`, which \
-             `listen.resp_keyspace` makes the first database",
+            "the keyspace `{}` is durable and evicts no key: set its `when_full` to `evict`, or use \
+             a cache such as `shared`, which `listen.resp_keyspace` makes the first database",
             first.name
         ));
     }

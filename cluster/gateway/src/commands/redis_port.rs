@@ -109,9 +109,9 @@ fn databases(node: &Node, first: &str) -> Vec<(u8, KeyspaceInfo)> {
 }
 
 /// Returns the eviction policy of a client's database 0. Job queues check that it is `noeviction`, which
-/// is true of a durable keyspace.
+/// is true of a durable keyspace that refuses writes when it is full.
 pub(super) fn policy_name(keyspace: Option<&KeyspaceInfo>) -> String {
-    let cache = keyspace.filter(|keyspace| !keyspace.mode.is_durable());
+    let cache = keyspace.filter(|keyspace| keyspace.is_cache());
     settings::redis_policy(cache.map(|cache| cache.status.eviction))
 }
 

@@ -67,6 +67,7 @@ fn write_keyspaces(text: &mut String, figure: &Figure<KeyspaceSource>, info: &In
     for keyspace in info.keyspaces {
         let value = match figure.source {
             KeyspaceSource::Number(read) => Some(read(keyspace)),
+            KeyspaceSource::Optional(read) => read(keyspace),
             KeyspaceSource::OnNode(read) => read(keyspace, &info.status.name).map(|it| it as u64),
             KeyspaceSource::Text(_) => None,
         };

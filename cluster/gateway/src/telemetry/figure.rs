@@ -49,6 +49,8 @@ pub(crate) enum Source {
 pub(crate) enum KeyspaceSource {
     Text(fn(&KeyspaceInfo) -> String),
     Number(fn(&KeyspaceInfo) -> u64),
+    /// A number that is omitted if it is `None`.
+    Optional(fn(&KeyspaceInfo) -> Option<u64>),
     /// A number that may depend on this node's name, and is omitted if it is `None`.
     OnNode(fn(&KeyspaceInfo, &str) -> Option<usize>),
 }

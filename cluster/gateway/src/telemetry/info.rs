@@ -134,6 +134,7 @@ impl Text {
         let pairs = figures.iter().filter_map(|figure| match (figure.field?, figure.source) {
             (name, KeyspaceSource::Text(read)) => Some(format!("{name}={}", read(keyspace))),
             (name, KeyspaceSource::Number(read)) => Some(format!("{name}={}", read(keyspace))),
+            (name, KeyspaceSource::Optional(read)) => Some(format!("{name}={}", read(keyspace)?)),
             (_, KeyspaceSource::OnNode(_)) => None,
         });
         self.line(&format!("keyspace{}", keyspace.number), Vec::from_iter(pairs).join(","));
@@ -147,8 +148,7 @@ pub(crate) fn sum(keyspaces: &[KeyspaceInfo], field: fn(&KeyspaceStatus) -> u64)
 
 /// A durable keyspace loses no key: it evicts only values, which stay on disk.
 pub(crate) fn evicted_keys(data: &InfoData<'_>) -> u64 {
-    let caches = data.keyspaces.iter().filter(|keyspace| !keyspace.mode.is_durable());
-    caches.map(|keyspace| keyspace.status.evicted).fold(0, u64::saturating_add)
+    data.keyspaces.iter().map(|keyspace| keyspace.evicted_keys).fold(0, u64::saturating_add)
 }
 
 pub(crate) fn memory_used(data: &InfoData<'_>) -> u64 {

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 pub use evenkeel_core::placement::catalog::{
     Acks, CatalogError, KeyspaceOptions, Mode, Partitioner, SHARED_NAME, VERSION_SUPPORTED,
-    check_name, printable,
+    WhenFull, check_name, printable,
 };
 #[doc(hidden)]
 pub use evenkeel_core::placement::catalog::{built_in::AlteredSettings, redis_port};
@@ -104,6 +104,13 @@ pub struct KeyspaceInfo {
     pub is_ordered: bool,
     /// Whether the keyspace has a memory budget of its own. Otherwise `status` has the most that it can get.
     pub has_budget: bool,
+    /// What the keyspace does when it is full, if the mode has that setting.
+    pub when_full: Option<WhenFull>,
+    /// The keys that this node's replicas have lost to eviction. In a durable keyspace, `status` counts values that
+    /// have left memory instead.
+    pub evicted_keys: u64,
+    /// In a Paxos or Raft keyspace, how long before their eviction the latest evicted keys were written, in milliseconds.
+    pub eviction_age_ms: Option<u64>,
     /// The memory of all keyspaces together, if this node limits it.
     #[doc(hidden)]
     pub pool_bytes: Option<u64>,
@@ -146,6 +153,11 @@ impl KeyspaceInfo {
         self.status.keys == 0 && redis_port::is_database(&self.name, self.number)
     }
 
+    /// Returns whether the eviction policy decides which keys the keyspace loses when it is full.
+    pub fn is_cache(&self) -> bool {
+        !self.mode.is_durable() || self.when_full == Some(WhenFull::Evict)
+    }
+
     /// Returns the budget as a setting, which is `MEMORY_AUTO` without one.
     #[doc(hidden)]
     pub fn own_budget(&self) -> u64 {
@@ -172,6 +184,9 @@ impl KeyspaceInfo {
             ttl_jitter_percent: 0,
             is_ordered: false,
             has_budget: true,
+            when_full: mode.uses_consensus().then_some(WhenFull::Refuse),
+            evicted_keys: if mode.is_durable() { 0 } else { status.evicted },
+            eviction_age_ms: None,
             pool_bytes: None,
             altered: AlteredSettings::default(),
             acks: None,

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 pub use evenkeel_core::placement::catalog::NodeProfile;
+use evenkeel_core::placement::catalog::WhenFull;
 use evenkeel_engine::store::{Eviction, EvictionPolicy};
 
 pub use self::endpoint::Endpoint;
@@ -106,6 +107,11 @@ pub struct StartOptions {
     /// Replaces `NodeConfig::cache_eviction`, which cannot name a policy that spares keys.
     #[doc(hidden)]
     pub cache_policy: Option<EvictionPolicy>,
+    /// Likewise, replaces `NodeConfig::default_eviction`.
+    #[doc(hidden)]
+    pub default_policy: Option<EvictionPolicy>,
+    /// What `default` does when it is full.
+    pub default_when_full: WhenFull,
 }
 
 /// Which pipelined reads and writes of a connection wait for each other.

@@ -1,7 +1,7 @@
 //! What a node may do only once all members understand it.
 
 use evenkeel_core::placement::catalog::{
-    VERSION_BULK_WORK, VERSION_FOLDS, VERSION_ONE_FAILURE, VERSION_RUNS,
+    VERSION_BULK_WORK, VERSION_FOLDS, VERSION_ONE_FAILURE, VERSION_RUNS, VERSION_SETTINGS,
 };
 
 /// A feature that needs a cluster version.
@@ -19,6 +19,8 @@ pub(crate) enum Feature {
     ChunkTables,
     /// A coordinator copies a large collection in steps.
     CopiesInSteps,
+    /// A replica has its leader evict keys of a durable keyspace.
+    Eviction,
     /// A shard combines its own HyperLogLogs or bitmaps for a coordinator.
     Folds,
     /// The sweeper collects the chunks that a collection no longer uses.
@@ -59,6 +61,7 @@ impl Feature {
             | Feature::SubscriptionsInParts
             | Feature::WaitQueues
             | Feature::WritesInParts => VERSION_BULK_WORK,
+            Feature::Eviction => VERSION_SETTINGS,
             Feature::Folds => VERSION_FOLDS,
             Feature::CacheDecisions | Feature::Receipts | Feature::ResentBatches => {
                 VERSION_ONE_FAILURE

@@ -6,10 +6,10 @@ use std::collections::BTreeMap;
 use evenkeel_core::placement::catalog::built_in::AlteredSettings;
 use evenkeel_core::placement::catalog::plan::MEMORY_BYTES_DEFAULT;
 use evenkeel_core::placement::catalog::{
-    Catalog, KeyspaceEntry, KeyspaceId, MEMORY_AUTO, Mode, Partitioner,
+    Catalog, KeyspaceEntry, KeyspaceId, MEMORY_AUTO, Mode, Partitioner, WhenFull,
 };
 use evenkeel_core::planted::PlantedBug;
-use evenkeel_engine::store::{EvictionPolicy, Store};
+use evenkeel_engine::store::{Eviction, EvictionPolicy, Store};
 
 use super::DEFAULT_ID;
 use crate::config::NodeConfig;
@@ -20,6 +20,7 @@ pub(crate) struct KeyspaceSettings {
     /// The keyspace's own memory budget in bytes.
     pub(crate) budget: Option<u64>,
     pub(crate) eviction: EvictionPolicy,
+    pub(crate) when_full: WhenFull,
     pub(crate) ttls: TtlSettings,
     pub(crate) is_ordered: bool,
     is_multi_master: bool,
@@ -49,6 +50,7 @@ impl KeyspaceSettings {
         KeyspaceSettings {
             budget: budget_of(entry.memory_bytes_max),
             eviction: eviction_named(&entry.eviction),
+            when_full: entry.when_full,
             ttls: TtlSettings {
                 default_ms: entry.default_ttl_ms,
                 jitter_percent: entry.ttl_jitter_percent,
@@ -58,11 +60,17 @@ impl KeyspaceSettings {
         }
     }
 
+    /// Returns whether a durable keyspace with these settings deletes keys to make room.
+    pub(crate) fn evicts_from_log(&self) -> bool {
+        self.when_full == WhenFull::Evict && self.eviction.eviction() != Eviction::None
+    }
+
     fn with(self, altered: &AlteredSettings) -> KeyspaceSettings {
         let jitter_percent = altered.ttl_jitter_percent.map(|percent| percent as u8);
         KeyspaceSettings {
             budget: altered.memory_bytes_max.map_or(self.budget, budget_of),
             eviction: altered.eviction.as_deref().map_or(self.eviction, eviction_named),
+            when_full: altered.when_full().unwrap_or(self.when_full),
             ttls: TtlSettings {
                 default_ms: altered.default_ttl_ms.unwrap_or(self.ttls.default_ms),
                 jitter_percent: jitter_percent.unwrap_or(self.ttls.jitter_percent),
@@ -79,6 +87,7 @@ impl SettingsTable {
         let default = KeyspaceSettings {
             budget: configured_budget(config.default_memory_bytes),
             eviction: config.default_eviction.into(),
+            when_full: WhenFull::Refuse,
             ttls: TtlSettings { default_ms: 0, jitter_percent: config.default_ttl_jitter_percent },
             is_ordered: config.default_ordered,
             is_multi_master: false,
@@ -86,6 +95,7 @@ impl SettingsTable {
         let cache = KeyspaceSettings {
             budget: configured_budget(config.cache_memory_bytes),
             eviction: config.cache_eviction.into(),
+            when_full: WhenFull::Refuse,
             ttls: TtlSettings { default_ms: 0, jitter_percent: config.cache_ttl_jitter_percent },
             is_ordered: config.cache_ordered,
             is_multi_master: false,
@@ -136,6 +146,11 @@ impl SettingsTable {
         if !is_left_to_pool && bytes != store.memory_bytes_max() {
             store.resize(bytes);
         }
+    }
+
+    /// Returns this node's configuration of a built-in keyspace.
+    pub(crate) fn configured(&self, number: u8) -> KeyspaceSettings {
+        self.configured[usize::from(number)].get()
     }
 
     /// Returns the settings of a built-in keyspace on which the configuration has no effect.

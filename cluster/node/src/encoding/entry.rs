@@ -5,7 +5,8 @@
 //!
 //! ```text
 //! size     field
-//!    1     kind             0 no-op, 1, 6, 8 or 9 write, 2 or 7 open session, 3 voters, 4 placement command
+//!    1     kind             0 no-op, 1, 6 or 8 to 10 write, 2 or 7 open session, 3 voters, 4 placement command
+//! kind 10: 4 size, then an `Eviction`, followed by the fields of kind 6
 //! kind 9:  4 size, then a `transaction::Record`, followed by the fields of kind 6
 //! kind 8:  4 size, then the new bounds of a key range, followed by the fields of kind 6
 //! kind 6:
@@ -55,6 +56,8 @@ const KIND_WRITE_WITH_BOUNDS: u8 = 8;
 
 const KIND_WRITE_WITH_RECORD: u8 = 9;
 
+const KIND_EVICTION: u8 = 10;
+
 /// Maximum number of keys whose versions one entry may depend on.
 pub(crate) const CONDITION_COUNT_MAX: usize = 8192;
 
@@ -87,6 +90,16 @@ pub(crate) enum Attachment<'a> {
     Bounds(&'a [u8]),
     /// An encoded `transaction::Record`.
     Record(&'a [u8]),
+    /// An encoded `Eviction`.
+    Eviction(&'a [u8]),
+}
+
+/// Marks a write whose deletes make room in a full keyspace.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct Eviction {
+    /// The mean time since the keys were written, in milliseconds.
+    #[prost(uint64, optional, tag = "1")]
+    pub(crate) age_ms: Option<u64>,
 }
 
 /// An iterator over the (key, version) conditions of a write.
@@ -152,8 +165,12 @@ impl WriteContext<'_> {
             None => KIND_WRITE_OF_BALLOT,
             Some(Attachment::Bounds(_)) => KIND_WRITE_WITH_BOUNDS,
             Some(Attachment::Record(_)) => KIND_WRITE_WITH_RECORD,
+            Some(Attachment::Eviction(_)) => KIND_EVICTION,
         });
-        if let Some(Attachment::Bounds(bytes) | Attachment::Record(bytes)) = self.attachment {
+        if let Some(
+            Attachment::Bounds(bytes) | Attachment::Record(bytes) | Attachment::Eviction(bytes),
+        ) = self.attachment
+        {
             put_bytes(&mut target, bytes);
         }
         put_ballot(&mut target, self.term_of_evaluation.ballot);
@@ -234,7 +251,8 @@ pub(crate) fn context(bytes: &[u8]) -> Option<Context<'_>> {
         kind @ (KIND_WRITE
         | KIND_WRITE_OF_BALLOT
         | KIND_WRITE_WITH_BOUNDS
-        | KIND_WRITE_WITH_RECORD) => {
+        | KIND_WRITE_WITH_RECORD
+        | KIND_EVICTION) => {
             let attachment = match kind {
                 KIND_WRITE_WITH_BOUNDS => Some(Attachment::Bounds(
                     reader.sized().filter(|it| Bounds::decode(it).is_some())?,
@@ -244,6 +262,9 @@ pub(crate) fn context(bytes: &[u8]) -> Option<Context<'_>> {
                         |it: &&[u8]| Record::decode(*it).is_ok_and(|it| it.event.is_some());
                     Some(Attachment::Record(reader.sized().filter(is_known)?))
                 }
+                KIND_EVICTION => Some(Attachment::Eviction(
+                    reader.sized().filter(|bytes| Eviction::decode(*bytes).is_ok())?,
+                )),
                 _ => None,
             };
             let term_of_evaluation = match kind {

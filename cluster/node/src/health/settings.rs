@@ -161,6 +161,7 @@ impl SettingsReports {
                 "keyspaces.default.memory_max",
                 default.budget.map_or("auto".to_owned(), |bytes| bytes.to_string()),
             ),
+            ("keyspaces.default.when_full", default.when_full.name().to_owned()),
             ("keyspaces.default.ordered", config.default_ordered.to_string()),
             ("keyspaces.default.ttl_jitter_percent", default.ttls.jitter_percent.to_string()),
             ("keyspaces.default.default_ttl", format!("{}ms", default.ttls.default_ms)),

@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use crate::api::NodeStatus;
 use crate::context::DEFAULT_ID;
-use crate::context::NodeContext;
+use crate::context::{NodeContext, StoreId};
 use crate::diagnostics::conditions::{ConditionKind, Finding};
 use crate::maintenance::Scrubber;
 use crate::recovery::LogRepair;
@@ -77,7 +77,7 @@ impl StorageChecks {
 
     /// A follower refuses no client, so lack of space alone is also a finding.
     fn check_space(&self, has_refused: bool) -> Option<Finding> {
-        if !has_refused && self.quota.has_space_for_put() {
+        if !has_refused && (self.quota.has_space_for_put() || self.is_making_room()) {
             return None;
         }
         let config = self.context.config();
@@ -92,6 +92,14 @@ impl StorageChecks {
         );
         let finding = Finding::new(ConditionKind::DiskFull, message);
         Some(if has_refused { finding.immediate() } else { finding })
+    }
+
+    /// Returns whether eviction can still free space. Writes then only wait.
+    fn is_making_room(&self) -> bool {
+        let stores = self.storage.stores();
+        let has_victims =
+            |id: StoreId| self.context.evicts(id.keyspace) && !stores.get(id).is_empty();
+        !self.quota.eviction().is_exhausted() && stores.ids().any(has_victims)
     }
 
     /// The condition begins with a refused write, and lasts until the keys fit in the budget.

@@ -246,6 +246,19 @@ impl Evaluator {
         !evaluated.sees_unlogged_expiry || planted(Bug::UnloggedExpiryServed)
     }
 
+    /// Records the keys that a request has found, in a keyspace that spares them from eviction.
+    #[inline]
+    pub(super) fn record_reads(&self, request: &Request, evaluated: &Evaluated) {
+        let mut store = self.storage.store_of_mut(request.group);
+        if !store.tracks_reads()
+            || matches!(&request.task, Task::Command(command) if !command.borrowed().is_use())
+        {
+            return;
+        }
+        let is_found = |(_, version): &&(Bytes, u64)| *version != 0 && version & ABSENT == 0;
+        evaluated.conditions.iter().filter(is_found).for_each(|(key, _)| store.note_read(key));
+    }
+
     /// Records the accesses of an answered read for the eviction policy.
     pub(crate) fn record_access(&self, request: &Request, fetched: &Fetched) {
         let command = match &request.task {
@@ -295,6 +308,7 @@ impl Draft<'_> {
             Task::Transaction(transaction) => self.run_transaction(group, transaction, view),
             Task::OpenSession { .. }
             | Task::Range { .. }
+            | Task::Evict(_)
             | Task::ChangePlacement(_)
             | Task::Transfer(_)
             | Task::Describe

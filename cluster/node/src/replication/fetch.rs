@@ -113,6 +113,9 @@ impl ValueFetcher {
         let reloaded = match missing {
             Missing::Values(keys) => return self.fetch_values(number, keys, fetched).await,
             Missing::Keys(keys) => self.spill.reload_keys(number, &keys, hold, &mut take).await,
+            Missing::KeysOnly(keys) => {
+                self.spill.reload_keys(number, &keys, hold, &mut |_, _, _| ()).await
+            }
             Missing::Bucket(slot) => Box::pin(self.spill.reload_bucket(number, slot, hold)).await,
             Missing::RandomKey { random, slot, rank } => {
                 *saved_random = Some(random);

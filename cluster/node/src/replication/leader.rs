@@ -43,6 +43,7 @@ use crate::task::step::conflict;
 use crate::task::{Request, Task, Unserved, WriteClass};
 
 mod batch;
+mod eviction;
 mod expired_keys;
 pub(super) mod large_write;
 mod range;
@@ -151,6 +152,7 @@ impl Leader {
             Task::Range { .. } => {
                 return self.attempt_range(group, &request.task, state);
             }
+            Task::Evict(ref eviction) => return self.attempt_eviction(group, eviction),
             Task::Transaction(ref transaction) if transaction.must_wait() => {
                 return Attempt::Unserved(Unserved::Busy);
             }
@@ -215,6 +217,7 @@ impl Leader {
         {
             return state.await_lock(wait);
         }
+        self.evaluator.record_reads(request, &evaluated);
         if let Task::Versions(keys) = &request.task
             && self.expire_watched(group, keys, now_ms)
         {
@@ -385,6 +388,7 @@ impl Leader {
             | Task::Range { .. }
             | Task::InRange(_)
             | Task::Step(_)
+            | Task::Evict(_)
             | Task::Versions(_)
             | Task::ReadIndex
             | Task::BackupBegin { .. }

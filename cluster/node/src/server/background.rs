@@ -80,6 +80,7 @@ impl Node {
                 self.membership.exit_if_removed();
                 self.replica_gc.collect_moved_shards();
                 self.log_repair.query_leaders();
+                self.evictor.tick();
                 self.expiry_sweep.tick();
                 self.spill.spill_if_needed();
                 self.groups.limit_entry_locations(RETAINED_LOCATIONS_MAX);

@@ -90,7 +90,20 @@ impl Node {
         keyspaces
             .extend(map.catalog().client_keyspaces().map(|entry| self.describe_keyspace(entry)));
         keyspaces.sort_by_key(|keyspace| keyspace.number);
+        for keyspace in keyspaces.iter_mut().filter(|keyspace| keyspace.mode.uses_consensus()) {
+            self.add_evictions(keyspace);
+        }
         keyspaces
+    }
+
+    fn add_evictions(&self, keyspace: &mut KeyspaceInfo) {
+        let Some(Route::Consensus(all)) = self.placement.route(keyspace.number) else { return };
+        for shards in all.by_store() {
+            let evicted = self.storage.stores().get(shards.store()).evicted_keys();
+            keyspace.evicted_keys += evicted.count;
+            let ages_ms = keyspace.eviction_age_ms.into_iter().chain(evicted.age_ms);
+            keyspace.eviction_age_ms = ages_ms.min();
+        }
     }
 
     /// Creates, alters or drops a keyspace. Returns once the connected members know the change.
@@ -318,6 +331,7 @@ fn describe(
         ttl_jitter_percent: settings.ttls.jitter_percent,
         is_ordered: settings.is_ordered,
         has_budget: settings.budget.is_some(),
+        when_full: mode.uses_consensus().then_some(settings.when_full),
         pool_bytes: table.pool_bytes(),
         ..KeyspaceInfo::new(number, mode, status)
     }

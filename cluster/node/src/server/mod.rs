@@ -13,6 +13,7 @@ use evenkeel_runtime as runtime;
 use crate::cache::{LocalCache, MemoryKeyspaces};
 use crate::cluster::{Admin, BackupClient, Membership, ReplicaGc, Resolver, Splitter};
 use crate::context::NodeContext;
+use crate::eviction::Evictor;
 use crate::gossip::Gossip;
 use crate::health::{Health, LeaderReports, PeerHealth, ReportGossip, SettingsReports, Summaries};
 use crate::maintenance::{Checkpointer, Compactor, ExpirySweep, Scrubber};
@@ -95,6 +96,7 @@ pub struct Node {
     pub(crate) checkpointer: Rc<Checkpointer>,
     pub(crate) compactor: Rc<Compactor>,
     pub(crate) scrubber: Rc<Scrubber>,
+    pub(crate) evictor: Rc<Evictor>,
     pub(crate) expiry_sweep: Rc<ExpirySweep>,
 
     pub(crate) reply_sizes: Rc<ReplySizes>,

@@ -14,7 +14,7 @@ use evenkeel_engine::{DamagedRange, Engine, EngineError, Identity};
 use evenkeel_runtime as runtime;
 use evenkeel_runtime::net::TcpListener;
 
-use crate::api::KEYSPACE_CACHE;
+use crate::api::{KEYSPACE_CACHE, KEYSPACE_DEFAULT, WhenFull};
 use crate::cluster::{Bootstrap, bootstrap_node};
 use crate::config::{CacheDisk, NodeConfig, StartOptions};
 use crate::context::{PLACEMENT_GROUP, Shards};
@@ -122,6 +122,7 @@ impl Node {
         );
         node.context.set_pipeline_ordering(options.pipeline_ordering);
         node.configure_built_in(options.default_ttls_ms, options.cache_policy);
+        node.configure_default(options.default_policy, options.default_when_full);
         if node.storage.engine().free_space() != u64::MAX {
             // The usable free space is unknown until all shards are loaded.
             node.loader.load_all_before_start().await;
@@ -146,6 +147,14 @@ impl Node {
             node.rebalancer.start_tasks();
         }
         Ok(node)
+    }
+
+    fn configure_default(&self, policy: Option<EvictionPolicy>, when_full: WhenFull) {
+        self.context.settings().configure(KEYSPACE_DEFAULT, |settings| {
+            settings.eviction = policy.unwrap_or(settings.eviction);
+            settings.when_full = when_full;
+        });
+        self.storage.apply_settings();
     }
 
     /// Applies the settings of `default` and `cache` that `NodeConfig` lacks.

@@ -12,6 +12,7 @@ use crate::cache::{LocalCache, MemoryKeyspaces};
 use crate::cluster::{Admin, BackupClient, Membership, ReplicaGc, Resolver, Splitter};
 use crate::config::{NodeConfig, NodeProfile};
 use crate::context::{NodeContext, PLACEMENT_GROUP};
+use crate::eviction::Evictor;
 use crate::gossip::Gossip;
 use crate::health::{
     ClockChecks, ClusterChecks, Health, LeaderReports, PeerHealth, ReportGossip, SettingsReports,
@@ -202,6 +203,8 @@ pub(super) fn assemble(
     let rebalancer =
         Rebalancer::new(&context, &placement, &admin, &leader_reports, &rebalancer_reports);
     let splitter = Splitter::new(&storage, &quota, &placement, &groups, &client, &admin);
+    let evictor =
+        Evictor::new(&context, &storage, &quota, &placement, &groups, &snapshot_receiver, &client);
     connect_callbacks(&spill, &groups, &catch_up);
     Rc::new(Node {
         version_salt: Default::default(),
@@ -229,6 +232,7 @@ pub(super) fn assemble(
         follower_reads,
         expiry,
         sweeper,
+        evictor,
         snapshot_sender,
         snapshot_receiver,
         catch_up,

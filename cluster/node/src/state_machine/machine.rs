@@ -12,7 +12,7 @@ use evenkeel_core::placement::slots;
 use evenkeel_core::planted::PlantedBug;
 use evenkeel_core::probes::Probe;
 use evenkeel_engine::batch::{Batch, Operation};
-use evenkeel_engine::store::Store;
+use evenkeel_engine::store::{EvictedKeys, Store};
 use evenkeel_engine::{Location, ValueType};
 use prost::Message as _;
 
@@ -21,7 +21,7 @@ use crate::diagnostics::observe::{digest, observed};
 use crate::encoding::Reader;
 use crate::encoding::bounds::Bounds;
 use crate::encoding::entry::{
-    Attachment, Context, LeaderTerm, WriteContext, ballot, context, put_ballot, put_bytes,
+    Attachment, Context, Eviction, LeaderTerm, WriteContext, ballot, context, put_ballot, put_bytes,
 };
 use crate::encoding::reply::OK;
 use crate::encoding::transaction::Record;
@@ -179,6 +179,7 @@ impl StateMachine {
             return Some(Outcome::ConditionFailed);
         }
         (self.ballot, self.last_write_index) = (write.term_of_evaluation.ballot, index.0);
+        let expired_before = store.stats().expired;
         for (position, typed @ (operation, _)) in batch.typed_operations().enumerate() {
             if apply_operation(typed, index, (location, position as u32), self.time_ms, store) {
                 let (Operation::Put { key, .. } | Operation::Delete { key }) = operation;
@@ -196,6 +197,13 @@ impl StateMachine {
             Some(Attachment::Bounds(bytes)) => self.bounds = Bounds::decode(bytes).map(Box::new),
             Some(Attachment::Record(bytes)) => {
                 self.transactions.apply(Record::decode(bytes).expect("validated with the context"));
+            }
+            Some(Attachment::Eviction(bytes)) => {
+                let Eviction { age_ms } =
+                    Eviction::decode(bytes).expect("validated with the context");
+                let expired_count = store.stats().expired - expired_before;
+                let count = batch.operations().count() as u64 - expired_count;
+                store.count_evicted_keys(EvictedKeys { count, age_ms });
             }
             None => (),
         }

@@ -33,6 +33,8 @@ pub(crate) enum Missing {
     Values(Vec<Bytes>),
     /// These keys, which may be spilled or absent.
     Keys(Vec<Bytes>),
+    /// Like `Keys`, for a request that needs no values.
+    KeysOnly(Vec<Bytes>),
     /// All spilled keys in the bucket of this hash slot.
     Bucket(u16),
     /// The spilled key that `RANDOMKEY` picked with this random number.

@@ -7,6 +7,7 @@
 //! | `read` | reads of records and values from the log |
 //! | `segment_scan` | sequential reads of the live values in a segment |
 //! | `quota` | admission of writes by free disk space and memory |
+//! | `eviction_state` | what eviction tells the admission of writes, and what other replicas tell eviction |
 //! | `key_spill` | spilling keys from memory and reloading them |
 //! | `checkpoint` | checkpoint requests |
 //! | `damage` | segments that may be corrupt |
@@ -25,7 +26,7 @@ use std::time::Duration;
 use evenkeel_core::consensus::{LogIndex, Micros};
 use evenkeel_core::placement::catalog::KeyspaceEntry;
 use evenkeel_engine::limits::PENDING_SIZE_MAX;
-use evenkeel_engine::store::{Store, StoreSet};
+use evenkeel_engine::store::{Eviction, Store, StoreSet};
 use evenkeel_engine::{
     Engine, Event, Histogram, Piece, ReadTicket, Record, RecordKind, ScanTicket, Sequence,
 };
@@ -44,10 +45,12 @@ pub(crate) use self::key_spill::{Hold, KeySpill, RETRY_COUNT_MAX, RETRY_PAUSE};
 pub(crate) use self::loading::Loading;
 pub(crate) use self::quota::{Quota, WriteRefusal};
 pub(crate) use self::read::{PendingRead, payload, value_in};
+pub(crate) use self::segment_scan::LiveValue;
 pub(crate) use self::stores::{Stores, new_store};
 
 mod checkpoint;
 mod damage;
+mod eviction_state;
 mod key_spill;
 mod loading;
 mod quota;
@@ -193,7 +196,12 @@ impl Storage {
     /// Gives each store the current settings of its keyspace.
     pub(crate) fn apply_settings(&self) {
         for id in self.stores.ids() {
-            let settings = self.context.settings().of(id.keyspace);
+            let mut settings = self.context.settings().of(id.keyspace);
+            // Any value may leave memory, whichever keys the policy spares.
+            let eviction = settings.eviction.eviction();
+            settings.eviction = eviction.into();
+            let spares_read_keys = settings.evicts_from_log() && eviction != Eviction::Fifo;
+            self.stores.get_mut(id).track_reads(spares_read_keys);
             match id.range {
                 None => self.context.settings().apply(&settings, &mut self.stores.get_mut(id)),
                 // `share_range_budgets` divides the budget.

@@ -20,6 +20,7 @@ use crate::context::NodeContext;
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::diagnostics::counters::count;
 use crate::storage::Storage;
+use crate::storage::eviction_state::EvictionState;
 use crate::task::WriteClass;
 
 /// Keys may always use this many bytes of memory, however small the keyspace's budget is.
@@ -49,6 +50,7 @@ pub(crate) struct Quota {
     full_refusals: Cell<u64>,
     space_waits: Cell<u64>,
     memory_refusals: Cell<u64>,
+    eviction: EvictionState,
 }
 
 /// Why a write cannot be proposed now.
@@ -71,7 +73,12 @@ impl Quota {
             full_refusals: Cell::default(),
             space_waits: Cell::default(),
             memory_refusals: Cell::default(),
+            eviction: EvictionState::default(),
         })
+    }
+
+    pub(crate) fn eviction(&self) -> &EvictionState {
+        &self.eviction
     }
 
     /// Returns whether space is low while pins keep retired segments from being freed.
@@ -142,9 +149,14 @@ impl Quota {
 
     /// Returns whether puts to a keyspace will soon be refused, for lack of disk space or memory.
     pub(crate) fn is_nearly_full(&self, keyspace: KeyspaceId) -> bool {
+        self.is_memory_full(keyspace) || self.is_low_on_space()
+    }
+
+    /// Returns whether the keys of a keyspace need more memory than they may use.
+    pub(crate) fn is_memory_full(&self, keyspace: KeyspaceId) -> bool {
         let (used, max) = self.storage.memory_use(keyspace);
         // Values fill the rest of a budget, so only an excess shows that the keys need all of it.
-        self.keys_bytes_max(max) < used || self.is_low_on_space()
+        self.keys_bytes_max(max) < used
     }
 
     /// Checks whether a write may be proposed now, and returns `None` if so.
@@ -164,13 +176,22 @@ impl Quota {
         if has_space {
             self.no_space_since_us[class as usize].set(None);
         }
+        let is_memory_full = puts && self.is_memory_full(keyspace);
+        let lacks_room = is_memory_full || !has_space;
+        if puts && self.eviction.is_paused(keyspace)
+            || lacks_room && !self.eviction.is_exhausted() && self.context.evicts(keyspace)
+        {
+            Probe::WriteWaitsForEviction.reach();
+            count(&self.space_waits);
+            return Some(WriteRefusal::Wait);
+        }
         if !has_space && self.should_wait_for_space(class) {
             Probe::WriteWaitsForSpace.reach();
             count(&self.space_waits);
             return Some(WriteRefusal::Wait);
         }
-        let memory_error = puts.then(|| self.memory_full_error(keyspace)).flatten();
-        memory_error
+        is_memory_full
+            .then(|| self.memory_full_error(keyspace))
             .or_else(|| (!has_space).then(|| self.disk_full_error(!deletes)))
             .map(WriteRefusal::Error)
     }
@@ -249,6 +270,11 @@ impl Quota {
         engine.grant_space(next + extra);
     }
 
+    /// Returns whether space is low and compaction cannot free more.
+    pub(crate) fn is_exhausted(&self) -> bool {
+        self.is_exhausted.get()
+    }
+
     /// Records whether compaction has nothing left to free. Puts are then refused without waiting.
     pub(crate) fn set_exhausted(&self, is_exhausted: bool) {
         self.is_exhausted.set(is_exhausted);
@@ -277,7 +303,7 @@ impl Quota {
     }
 
     /// Returns how much the keys of a keyspace with this budget may use.
-    fn keys_bytes_max(&self, budget: u64) -> u64 {
+    pub(crate) fn keys_bytes_max(&self, budget: u64) -> u64 {
         let least = match self.context.settings().pool_bytes() {
             Some(pool) => (pool / POOL_PARTS).clamp(POOLED_KEYS_BYTES_MIN, KEYS_BYTES_MIN),
             None => KEYS_BYTES_MIN,
@@ -336,23 +362,20 @@ impl Quota {
         })
     }
 
-    /// Returns an error if the store exceeds its memory budget. All values are evicted by then, so
+    /// Returns the error for a store that exceeds its memory budget. All values are evicted by then, so
     /// only keys remain. Every replica holds the same keys, so without this check all of them would
     /// run out of memory together, and again after a restart.
-    fn memory_full_error(&self, keyspace: KeyspaceId) -> Option<Reply> {
+    fn memory_full_error(&self, keyspace: KeyspaceId) -> Reply {
         let (used, max) = self.storage.memory_use(keyspace);
-        if used <= self.keys_bytes_max(max) {
-            return None;
-        }
         count(&self.memory_refusals);
         // The message starts with the Redis text, which clients match on.
-        Some(ErrorKind::OutOfMemory.reply(format_args!(
+        ErrorKind::OutOfMemory.reply(format_args!(
             "command not allowed when used memory > 'maxmemory': the keys of `{}` use {used} \
              bytes on node `{}`, and the limit is {max} ({}); reads and deletes still work; raise \
              the limit, or delete keys",
             self.context.keyspace_name(keyspace),
             self.context.config().name,
             self.context.budget_setting(keyspace, max),
-        )))
+        ))
     }
 }

@@ -3,7 +3,7 @@
 use evenkeel_core::placement::slots;
 use evenkeel_engine::batch::{Batch, Operation};
 use evenkeel_engine::store::Store;
-use evenkeel_engine::{Location, Piece, RecordKind};
+use evenkeel_engine::{Location, Piece, RecordKind, ValueType};
 
 use crate::storage::Storage;
 
@@ -12,10 +12,15 @@ pub(crate) struct LiveValue<'a> {
     pub(crate) group: u32,
     pub(crate) slot: u16,
     pub(crate) key: &'a [u8],
-    pub(crate) size: usize,
+    pub(crate) value: &'a [u8],
+    pub(crate) value_type: ValueType,
     pub(crate) version: u64,
     pub(crate) expires_at_ms: u64,
     pub(crate) pointer: (Location, u32),
+    /// Its share of the record's size, in bytes.
+    pub(crate) stored_bytes: u64,
+    /// The context of the record's batch, which is empty in a copy.
+    pub(crate) entry_context: &'a [u8],
 }
 
 impl Storage {
@@ -44,12 +49,23 @@ impl Storage {
             }
             let Ok(batch) = Batch::decode(record.payload) else { return };
             let mut store = self.store_of_mut(group);
-            for (index, operation) in (0..).zip(batch.operations()) {
+            let stored_bytes = u64::from(location.size) / batch.operations().count().max(1) as u64;
+            for (index, (operation, value_type)) in (0..).zip(batch.typed_operations()) {
                 let Operation::Put { key, value, expires_at_ms } = operation else { continue };
-                let (slot, pointer, size) = (slots::slot(key), (location, index), value.len());
+                let (slot, pointer) = (slots::slot(key), (location, index));
                 if own_slots.contains(&slot) && store.refers_to(slot, key, pointer) {
-                    let live =
-                        LiveValue { group, slot, key, size, version, expires_at_ms, pointer };
+                    let live = LiveValue {
+                        group,
+                        slot,
+                        key,
+                        value,
+                        value_type,
+                        version,
+                        expires_at_ms,
+                        pointer,
+                        stored_bytes,
+                        entry_context: batch.context(),
+                    };
                     visit(&mut store, &live);
                 }
             }
@@ -60,7 +76,7 @@ impl Storage {
 impl LiveValue<'_> {
     /// Reloads the key if it is spilled. Returns whether it was.
     pub(crate) fn reload(&self, store: &mut Store) -> bool {
-        let LiveValue { slot, key, size, version, expires_at_ms, pointer, .. } = *self;
-        store.reload_expiring(slot, key, size, version, expires_at_ms, pointer)
+        let LiveValue { slot, key, value, version, expires_at_ms, pointer, .. } = *self;
+        store.reload_expiring(slot, key, value.len(), version, expires_at_ms, pointer)
     }
 }

@@ -6,12 +6,14 @@ use evenkeel_core::consensus::{LogIndex, ReplicaId};
 use evenkeel_wire::error::{ErrorKind, RequestError};
 use evenkeel_wire::reply::Reply;
 
+use self::eviction::EvictionRequest;
 use self::range::RangeTask;
 use self::step::Step;
 use crate::command::transaction::Transaction;
 use crate::command::{OwnedInvocation, Statement};
 use crate::encoding::entry::RequestId;
 
+pub(crate) mod eviction;
 pub(crate) mod range;
 pub(crate) mod step;
 
@@ -77,6 +79,8 @@ pub(crate) enum Task {
     InRange(Box<RangeTask>),
     /// A step of a transaction across shards.
     Step(Box<Step>),
+    /// Delete keys to make room on a replica.
+    Evict(Box<EvictionRequest>),
     /// Read the `WATCH` tokens of these keys. The reply is an array of integers.
     Versions(Vec<Bytes>),
     /// Open a client session. The reply is its id.
@@ -157,6 +161,7 @@ impl Request {
             Task::InRange(task) => task.is_write(),
             Task::Step(step) => step.is_write(),
             Task::Range { .. }
+            | Task::Evict(_)
             | Task::Versions(_)
             | Task::OpenSession { .. }
             | Task::ChangePlacement(_)
@@ -176,6 +181,7 @@ impl Request {
             Task::Command(command) => command.arguments().iter().map(Bytes::len).sum(),
             Task::Transaction(all) => Statement::size_of_all(&all.statements, true),
             Task::Step(step) => prost::Message::encoded_len(step),
+            Task::Evict(request) => prost::Message::encoded_len(request),
             _ => 0,
         }
     }
@@ -217,6 +223,7 @@ impl Task {
             | Task::Range { .. }
             | Task::InRange(_)
             | Task::Step(_)
+            | Task::Evict(_)
             | Task::Versions(_)
             | Task::OpenSession { .. }
             | Task::ChangePlacement(_)

@@ -21,6 +21,16 @@ impl Segments {
         }
     }
 
+    /// See `Engine::capacity`. `available` is the free space of the device.
+    pub(in crate::log) fn capacity(&self, available: Option<u64>) -> Option<u64> {
+        // The reading may be older than the failure.
+        let available = if self.is_disk_full { Some(0) } else { available };
+        let on_device = available.map(|available| self.bytes().saturating_add(available));
+        let limit = (self.size_max != 0).then_some(self.size_max);
+        let withheld = self.reserve.as_ref().map_or(0, Reserve::withheld);
+        Some(on_device.into_iter().chain(limit).min()?.saturating_sub(withheld))
+    }
+
     /// Returns the bytes in unallocated segments and in segments that can still be created, or
     /// `u64::MAX` if no limit is known.
     pub(in crate::log) fn usable_space(&self) -> u64 {

@@ -136,6 +136,16 @@ impl Keyspace {
         self
     }
 
+    /// Likewise, adds `when_full`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_eviction(mut self, evicts_when_full: bool) -> Keyspace {
+        if evicts_when_full {
+            self.eviction += "+WHEN-FULL=evict";
+        }
+        self
+    }
+
     /// Returns the eviction policy alone.
     #[doc(hidden)]
     pub fn policy(&self) -> &str {

@@ -99,11 +99,13 @@ pub enum NamedWorkload {
     Listings,
     /// The faults harm one node at a time. No key is lost, and clients of the other nodes get no errors.
     OneFailure,
+    /// A keyspace with `when_full: evict` takes more than its logs hold. The victim's log is the smallest.
+    Eviction,
 }
 
 /// Each workload in the order of the variants, with its name and the numbers of its clients in a decision
 /// log. No main client has such a number.
-const TABLE: [(NamedWorkload, &str, Range<u32>); 37] = [
+const TABLE: [(NamedWorkload, &str, Range<u32>); 38] = [
     (NamedWorkload::Commands, "commands", 1_000..1_004),
     (NamedWorkload::ManyKeys, "many-keys", 1_010..1_011),
     (NamedWorkload::PrimaryReplica, "primary-replica", 1_020..1_025),
@@ -141,6 +143,7 @@ const TABLE: [(NamedWorkload, &str, Range<u32>); 37] = [
     (NamedWorkload::Expiries, "expiries", 1_240..1_246),
     (NamedWorkload::Listings, "listings", 1_250..1_256),
     (NamedWorkload::OneFailure, "one-failure", 0..0),
+    (NamedWorkload::Eviction, "eviction", 1_260..1_264),
 ];
 
 impl NamedWorkload {

@@ -7,6 +7,7 @@
 
 use std::time::Duration;
 
+use evenkeel_core::placement::catalog::VERSION_SUPPORTED;
 use evenkeel_core::probes::Probe;
 
 use self::subjects::{Need, Subject};
@@ -177,7 +178,9 @@ fn draw_settings(plan: &mut Plan, subject: &Subject, needs: &[Need], random: &mu
     if random.below(5) == 0 {
         let version = *random.pick(&[1, 2, 3, 3, 3, 4]);
         let version = version.max(3 * u64::from(knobs.has_workload(NamedWorkload::TypedClients)));
-        knobs.set(Setting::ClusterVersion, version.max(subject.version_min));
+        if subject.version_min < VERSION_SUPPORTED.into() {
+            knobs.set(Setting::ClusterVersion, version.max(subject.version_min));
+        }
     }
     if random.coin() {
         knobs.set(Setting::ClientsTimes, *random.pick(&[2, 4, 8]));

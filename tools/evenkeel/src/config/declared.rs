@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use evenkeel_engine::store::EvictionPolicy;
 use evenkeel_node::api::keyspace_limits::{MEMORY_BYTES_DEFAULT, VOTER_COUNT_WANTED};
-use evenkeel_node::api::{KEYSPACE_NAMES, Mode, SHARED_NAME, check_name};
+use evenkeel_node::api::{KEYSPACE_NAMES, Mode, SHARED_NAME, WhenFull, check_name};
 use serde::Serialize;
 use yaml_serde::{Mapping, Value};
 
@@ -53,11 +53,13 @@ impl Declared {
             let mode = settings.replication.ok_or_else(|| missing_mode(name))?;
             let is_multi_master = mode == Mode::MultiMaster;
             let policy = settings.alterable.eviction.as_deref().and_then(EvictionPolicy::named);
+            let evicts = settings.alterable.when_full == Some(WhenFull::Evict);
             let inapplicable = [
                 (
                     "eviction: volatile-*",
-                    mode.is_durable() && policy.is_some_and(EvictionPolicy::spares_keys),
+                    mode.is_durable() && !evicts && policy.is_some_and(EvictionPolicy::spares_keys),
                 ),
+                ("when_full", !mode.uses_consensus() && settings.alterable.when_full.is_some()),
                 ("replicas", mode == Mode::Local && settings.alterable.replicas.is_some()),
                 ("shards", mode == Mode::Local && settings.shards.is_some()),
                 ("partitioner", mode == Mode::Local && settings.partitioner.is_some()),

@@ -111,8 +111,13 @@ keyspaces:
     # Memory budget for keys and values. Values that do not fit are read from disk. auto means a
     # part of node.memory_max that follows demand, or 256 MiB without that limit.
     memory_max: auto
+    # What happens when the disk or the memory of a replica runs out: refuse (reject writes, and lose
+    # no key) or evict (delete the oldest keys that are not in use, which makes it a cache on disk).
+    # Use the same value on every node.
+    when_full: refuse
     # Policy for evicting values from memory: fifo, lru, lfu, s3-fifo, auto (use the policy with the
-    # best hit ratio) or none (when memory is full, new values are kept only on disk).
+    # best hit ratio) or none (when memory is full, new values are kept only on disk). With when_full
+    # evict, the volatile- policies of keyspaces.cache.eviction apply too, and none deletes no key.
     eviction: s3-fifo
     # TTL of keys that are written without one: seconds, a duration such as 12h, or none.
     default_ttl: none
@@ -193,7 +198,8 @@ storage:
   # for one start only, and only if no other copy exists: see docs/operations/scrubbing.md.
   serve_with_holes: false
   # Maximum disk space for the log, at least 64 MiB. 0 means no limit. Near the limit, the node
-  # rejects writes but still serves reads, until deletes and compaction free space.
+  # rejects writes but still serves reads, until deletes and compaction free space. A keyspace with
+  # when_full evict makes room before that.
   disk_bytes_max: 0
   # Period of the background scrub, which reads all data on disk at an even rate and repairs corrupt
   # values from other replicas. With 0, a scrub runs only on `evenkeel scrub`.

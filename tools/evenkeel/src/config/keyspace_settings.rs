@@ -11,6 +11,7 @@ use evenkeel_node::api::keyspace_limits::{
 };
 use evenkeel_node::api::{
     Acks, CatalogError, Conflicts, Consistency, KeyspaceInfo, KeyspaceOptions, Mode, Partitioner,
+    WhenFull,
 };
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -19,7 +20,7 @@ use crate::config::{eviction_policy, memory};
 use crate::input::{self, ByteSize, MILLISECONDS};
 
 /// The names of the settings in the configuration file.
-pub(crate) const KEYS: [&str; 15] = [
+pub(crate) const KEYS: [&str; 16] = [
     "replication",
     "number",
     "replicas",
@@ -35,6 +36,7 @@ pub(crate) const KEYS: [&str; 15] = [
     "split_at",
     "ttl_jitter_percent",
     "ordered",
+    "when_full",
 ];
 
 /// The settings that are given. The others have their default, or keep their value.
@@ -85,6 +87,10 @@ pub(crate) struct Alterable {
     /// prefix volatile-, as in volatile-lru, or volatile-ttl spares the keys without a TTL.
     #[arg(long, value_name = "POLICY", value_parser = eviction_policy)]
     pub eviction: Option<String>,
+    /// What a paxos or raft keyspace does when the disk or the memory of a replica runs out: refuse
+    /// writes, or evict its oldest keys, which makes it a cache on disk. A new keyspace has refuse.
+    #[arg(long, value_name = "refuse|evict", value_parser = choice::<WhenFull>)]
+    pub when_full: Option<WhenFull>,
     /// TTL of keys that are written without one: seconds, or a duration such as 12h. A new keyspace
     /// has 0, which means no TTL.
     #[arg(long, value_name = "DURATION", value_parser = default_ttl)]
@@ -150,6 +156,7 @@ impl Settings {
                 default_ttl: Some(Ttl(keyspace.default_ttl_ms)),
                 eviction: Some(keyspace.status.eviction.to_owned()),
                 ttl_jitter_percent: Some(keyspace.ttl_jitter_percent),
+                when_full: keyspace.when_full,
                 acks: keyspace.acks,
                 consistency: keyspace.consistency,
             },
@@ -171,6 +178,7 @@ impl Settings {
             "replicas" => alterable.replicas = text.map(replicas).transpose()?,
             "memory_max" => alterable.memory_max = text.map(memory_max_or_share).transpose()?,
             "default_ttl" => alterable.default_ttl = text.map(default_ttl).transpose()?,
+            "when_full" => alterable.when_full = text.map(choice).transpose()?,
             "acks" => alterable.acks = text.map(choice).transpose()?,
             "partitioner" => self.partitioner = text.map(choice).transpose()?,
             "split_size" => alterable.split_size = text.map(split_size).transpose()?,
@@ -202,6 +210,7 @@ impl Settings {
             serde_json::to_string(&self.split_at).ok().filter(|_| !self.split_at.is_empty()),
             text(self.alterable.ttl_jitter_percent),
             text(self.ordered),
+            text(self.alterable.when_full.map(WhenFull::name)),
         ];
         KEYS.into_iter().zip(values).filter_map(|(key, value)| Some((key, value?))).collect()
     }
@@ -235,6 +244,7 @@ impl Settings {
             ("SPLIT-SIZE", text(split_size.map(|size| size.0))),
             ("TTL-JITTER-PERCENT", text(self.alterable.ttl_jitter_percent)),
             ("ORDERED", text(self.ordered)),
+            ("WHEN-FULL", text(self.alterable.when_full.map(WhenFull::name))),
             ("SPLIT-AT", self.split_at.first().cloned()),
         ];
         let given = options.into_iter().filter_map(|(name, value)| Some([name.to_owned(), value?]));
@@ -252,6 +262,7 @@ impl Settings {
         options.default_ttl_ms = self.alterable.default_ttl.map(|ttl| ttl.0);
         options.ttl_jitter_percent = self.alterable.ttl_jitter_percent;
         options.is_ordered = self.ordered;
+        options.when_full = self.alterable.when_full;
         options.acks = self.alterable.acks;
         options.conflicts = self.conflicts;
         options.partitioner = self.partitioner;

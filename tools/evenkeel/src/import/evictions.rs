@@ -23,8 +23,8 @@ impl Evictions {
         targets: &Targets,
     ) -> Result<Evictions, Failure> {
         let all = targets.by_database.values().flatten();
-        let caches =
-            Vec::from_iter(all.filter(|it| !it.mode().parse().is_ok_and(Mode::is_durable)));
+        // `default` may evict by the configuration of the nodes, which the list of keyspaces lacks.
+        let caches = Vec::from_iter(all.filter(|it| it.mode() != Mode::MultiMaster.name()));
         let mut counts = BTreeMap::new();
         for node in (0..client.cluster().nodes().len()).filter(|_| !caches.is_empty()) {
             let info = RefCell::default();
@@ -36,7 +36,10 @@ impl Evictions {
                 let field =
                     |name: &str| line.split([':', ',']).find_map(|it| it.strip_prefix(name));
                 if let Some(cache) = caches.iter().find(|it| field("name=") == Some(&it.name))
-                    && let Some(count) = field("evicted=").and_then(|it| it.parse().ok())
+                    && let is_durable = cache.mode().parse().is_ok_and(Mode::is_durable)
+                    && let Some(count) =
+                        field(if is_durable { "evicted_keys=" } else { "evicted=" })
+                    && let Ok(count) = count.parse()
                 {
                     counts.insert((cache.name.clone(), run_id.to_owned()), count);
                 }
@@ -49,7 +52,9 @@ impl Evictions {
     pub(super) fn warnings_since(&self, before: &Evictions) -> BTreeSet<String> {
         let grown = self.0.iter().filter(|(id, count)| before.0.get(id).unwrap_or(&0) < count);
         BTreeSet::from_iter(grown.map(|((name, _), _)| {
-            format!("`{name}` evicted keys during the import: raise its memory budget to keep all of them")
+            format!(
+                "`{name}` evicted keys during the import: give it more room to keep all of them"
+            )
         }))
     }
 }

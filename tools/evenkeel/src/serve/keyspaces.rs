@@ -41,6 +41,7 @@ pub(super) fn warn_of_altered(node: &Node, config: &Config) {
             eviction: Some(eviction.policy().name().to_owned()),
             default_ttl: Some(default_ttl),
             ttl_jitter_percent: Some(jitter),
+            when_full: keyspace.when_full.map(|_| default.when_full.into()),
             ..Alterable::default()
         };
         let settings = Settings { alterable, ..Settings::default() };

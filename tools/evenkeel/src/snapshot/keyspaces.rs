@@ -11,6 +11,7 @@ use evenkeel_wire::backup::Keyspace;
 use crate::connection::failure;
 use crate::failure::{Exit, Failure};
 
+const REFUSING: (&str, &str) = ("WHEN-FULL", "refuse");
 const NO_JITTER: (&str, &str) = ("TTL-JITTER-PERCENT", "0");
 const UNORDERED: (&str, &str) = ("ORDERED", "no");
 
@@ -199,7 +200,7 @@ async fn define(
 ) -> Result<(), ClientError> {
     let mut settings = Vec::from(settings(keyspace));
     // Earlier releases reject these options.
-    let defaults = [("PARTITIONER", Partitioner::Slots.name()), NO_JITTER, UNORDERED];
+    let defaults = [("PARTITIONER", Partitioner::Slots.name()), NO_JITTER, UNORDERED, REFUSING];
     settings.retain(|(name, value)| !defaults.contains(&(name, value)));
     let words = |omitted: &str| {
         let given = settings.iter().filter(|(name, value)| *name != omitted && !value.is_empty());
@@ -214,7 +215,7 @@ async fn define(
 }
 
 /// Returns the options of `EVENKEEL KEYSPACE CREATE`. A value is empty if the mode lacks the option.
-fn settings(keyspace: &Keyspace) -> [(&'static str, String); 14] {
+fn settings(keyspace: &Keyspace) -> [(&'static str, String); 15] {
     let option = |(name, default): (&'static str, &str)| {
         let given = keyspace.options().find(|(other, _)| *other == name);
         (name, given.map_or(default, |(_, value)| value).to_owned())
@@ -236,6 +237,7 @@ fn settings(keyspace: &Keyspace) -> [(&'static str, String); 14] {
         ("EVICTION", keyspace.policy().to_owned()),
         option(NO_JITTER),
         option(UNORDERED),
+        option(REFUSING),
         ("DEFAULT-TTL-MS", keyspace.default_ttl_ms.to_string()),
         ("ACKS", keyspace.acks.clone()),
         ("CONFLICTS", keyspace.conflicts.clone()),

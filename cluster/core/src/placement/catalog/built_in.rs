@@ -6,7 +6,8 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use super::{
-    Catalog, CatalogError, KeyspaceOptions, Mode, Partitioner, VERSION_SETTINGS, invalid, plan,
+    Catalog, CatalogError, KeyspaceOptions, Mode, Partitioner, VERSION_SETTINGS, WhenFull, invalid,
+    plan,
 };
 use crate::placement::{MapError, PlacementMap, VOTER_COUNT_WANTED};
 
@@ -24,6 +25,8 @@ pub struct AlteredSettings {
     pub default_ttl_ms: Option<u64>,
     #[prost(uint32, optional, tag = "4")]
     pub ttl_jitter_percent: Option<u32>,
+    #[prost(bool, optional, tag = "5")]
+    evicts_when_full: Option<bool>,
 }
 
 impl Catalog {
@@ -35,10 +38,15 @@ impl Catalog {
 }
 
 impl AlteredSettings {
+    pub fn when_full(&self) -> Option<WhenFull> {
+        self.evicts_when_full.map(WhenFull::of)
+    }
+
     /// Returns the options of `EVENKEEL KEYSPACE ALTER` that set them.
     pub fn options(&self) -> Vec<(&'static str, String)> {
         let all = [
             ("MEMORY-MAX", self.memory_bytes_max.map(|bytes| bytes.to_string())),
+            ("WHEN-FULL", self.when_full().map(|setting| setting.name().to_string())),
             ("EVICTION", self.eviction.clone()),
             ("DEFAULT-TTL-MS", self.default_ttl_ms.map(|ms| ms.to_string())),
             ("TTL-JITTER-PERCENT", self.ttl_jitter_percent.map(|percent| percent.to_string())),
@@ -52,20 +60,28 @@ impl AlteredSettings {
         }
         self.memory_bytes_max.map_or(Ok(()), super::options::check_memory)?;
         if let Some(name) = &self.eviction {
-            super::options::check_eviction(name, mode, version)?;
+            super::options::check_eviction(name, version)?;
         }
+        self.when_full().unwrap_or_default().validate(mode, version)?;
         super::options::check_ttls(self.default_ttl_ms(), self.ttl_jitter_percent())
     }
 }
 
-/// Plans a change of the built-in keyspace with this number, which `is_ordered` on this node or not.
+/// What this node's configuration says about a built-in keyspace.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Configured {
+    pub is_ordered: bool,
+    pub when_full: WhenFull,
+}
+
+/// Plans a change of the built-in keyspace with this number.
 ///
 /// # Errors
 /// An option is out of range, does not apply to the mode, or cannot change.
 pub fn alter(
     map: &PlacementMap,
     number: u8,
-    is_ordered: bool,
+    Configured { is_ordered, when_full }: Configured,
     options: &KeyspaceOptions,
 ) -> Result<AlteredSettings, MapError> {
     let index = usize::from(number);
@@ -99,12 +115,17 @@ pub fn alter(
         true => AlteredSettings::default(),
         false => map.catalog().built_in[index].clone(),
     };
+    let evicts_when_full = options.when_full.map(|setting| setting == WhenFull::Evict);
     let new = AlteredSettings {
+        evicts_when_full: evicts_when_full.or(old.evicts_when_full),
         memory_bytes_max: options.memory_bytes_max.or(old.memory_bytes_max),
         eviction: options.eviction.clone().or(old.eviction),
         default_ttl_ms: options.default_ttl_ms.or(old.default_ttl_ms),
         ttl_jitter_percent: options.ttl_jitter_percent.map(u32::from).or(old.ttl_jitter_percent),
     };
+    if let Some(policy) = &new.eviction {
+        new.when_full().unwrap_or(when_full).check_policy(BUILT_IN_MODES[index], policy)?;
+    }
     new.validate(BUILT_IN_MODES[index], map.catalog().version())?;
     Ok(new)
 }

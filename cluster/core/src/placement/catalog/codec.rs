@@ -17,7 +17,7 @@ use super::built_in::AlteredSettings;
 use super::redis_port::RedisState;
 use super::{
     Catalog, CatalogCommand, Change, KeyRange, KeyspaceEntry, KeyspaceId, NodeProfile, Partitioner,
-    Primary, Rebalancing, Shard, ShardId,
+    Primary, Rebalancing, Shard, ShardId, WhenFull,
 };
 use crate::consensus::{Configuration, ReplicaId};
 use crate::placement::MapError;
@@ -128,6 +128,8 @@ struct KeyspaceProto {
     ttl_jitter_percent: u32,
     #[prost(bool, tag = "16")]
     is_ordered: bool,
+    #[prost(bool, tag = "17")]
+    evicts_when_full: bool,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -493,6 +495,7 @@ impl KeyspaceProto {
             split_size: keyspace.split_size,
             ttl_jitter_percent: keyspace.ttl_jitter_percent.into(),
             is_ordered: keyspace.is_ordered,
+            evicts_when_full: keyspace.when_full == WhenFull::Evict,
             shards: keyspace.shards.iter().map(shard).collect(),
         }
     }
@@ -527,6 +530,7 @@ impl KeyspaceProto {
             split_size: self.split_size,
             ttl_jitter_percent: self.ttl_jitter_percent.try_into().ok()?,
             is_ordered: self.is_ordered,
+            when_full: WhenFull::of(self.evicts_when_full),
             shards: self.shards.into_iter().map(shard).collect(),
         })
     }

@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use super::{
     Acks, CatalogError, Conflicts, Consistency, DEFAULT_TTL_MS_MAX, MEMORY_AUTO, MEMORY_BYTES_MIN,
-    Mode, Partitioner, TTL_JITTER_PERCENT_MAX, VERSION_SETTINGS, invalid,
+    Mode, Partitioner, TTL_JITTER_PERCENT_MAX, VERSION_SETTINGS, WhenFull, invalid,
 };
 use crate::placement::{MapError, NAME_SIZE_MAX};
 
@@ -27,6 +27,8 @@ pub struct KeyspaceOptions {
     pub memory_bytes_max: Option<u64>,
     /// The name of the eviction policy.
     pub eviction: Option<String>,
+    /// What a Paxos or Raft keyspace does when it is full.
+    pub when_full: Option<WhenFull>,
     /// The TTL of a key that is written without one, in milliseconds, or 0 for none.
     pub default_ttl_ms: Option<u64>,
     /// When a write to a primary-replica keyspace is acknowledged.
@@ -77,13 +79,9 @@ pub(super) fn check_memory(bytes: u64) -> Result<(), MapError> {
     Ok(())
 }
 
-pub(super) fn check_eviction(name: &str, mode: Mode, version: u32) -> Result<(), MapError> {
+pub(super) fn check_eviction(name: &str, version: u32) -> Result<(), MapError> {
     if name.is_empty() || NAME_SIZE_MAX < name.len() {
         return Err(invalid("invalid name of an eviction policy"));
-    } else if name.starts_with("volatile-") && mode.is_durable() {
-        return Err(invalid(format!(
-            "`{name}` does not apply to a {mode} keyspace, which evicts no key"
-        )));
     } else if name.starts_with("volatile-") && version < VERSION_SETTINGS {
         return Err(CatalogError::VersionTooLow { needed: VERSION_SETTINGS }.into());
     }

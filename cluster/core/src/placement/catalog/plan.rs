@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 use super::{
     CatalogError, Change, KeyspaceEntry, KeyspaceId, KeyspaceOptions, MEMORY_AUTO, Mode,
     NUMBER_MIN, Partitioner, Primary, SHARD_COUNT_MAX, SHARED_NAME, SPLIT_SIZE_DEFAULT,
-    SYSTEM_NAME, Shard, ShardId, VERSION_KEYSPACES, VERSION_REBALANCER, VERSION_SETTINGS,
+    SYSTEM_NAME, Shard, ShardId, VERSION_KEYSPACES, VERSION_REBALANCER, VERSION_SETTINGS, WhenFull,
     check_name, check_unused, invalid,
 };
 use crate::consensus::{Configuration, ReplicaId};
@@ -135,6 +135,7 @@ fn new_entry(
         replicas: options.replicas.unwrap_or(replicas),
         memory_bytes_max: options.memory_bytes_max.unwrap_or(MEMORY_BYTES_DEFAULT),
         eviction: options.eviction.as_deref().unwrap_or(EVICTION_DEFAULT).to_owned(),
+        when_full: options.when_full.unwrap_or_default(),
         default_ttl_ms: options.default_ttl_ms.unwrap_or(0),
         ttl_jitter_percent: options.ttl_jitter_percent.unwrap_or(0),
         is_ordered: options.is_ordered == Some(true)
@@ -206,6 +207,7 @@ pub fn alter_among(
         ));
     }
     let mut new = old.clone();
+    new.when_full = options.when_full.unwrap_or(old.when_full);
     new.split_size = options.split_size.unwrap_or(old.split_size);
     new.replicas = options.replicas.unwrap_or(old.replicas);
     new.memory_bytes_max = options.memory_bytes_max.unwrap_or(old.memory_bytes_max);
@@ -327,6 +329,9 @@ pub(super) fn check_options(
     }
     if mode == Mode::Local && options.partitioner.is_some() {
         return Err(invalid("a local keyspace has no shards, so `partitioner` does not apply"));
+    }
+    if options.when_full.is_some() {
+        WhenFull::check_mode(mode)?;
     }
     if mode != Mode::PrimaryReplica && options.acks.is_some() {
         return Err(invalid("`acks` applies only to a primary-replica keyspace"));

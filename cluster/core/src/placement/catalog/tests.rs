@@ -217,6 +217,7 @@ fn the_system_keyspace_has_no_name_or_number_for_clients_and_is_permanent() {
 
 #[test]
 fn settings_that_older_nodes_lack_need_the_cluster_version() {
+    let evicting = KeyspaceOptions { when_full: Some(WhenFull::Evict), ..Default::default() };
     let jitter = KeyspaceOptions { ttl_jitter_percent: Some(10), ..KeyspaceOptions::default() };
     let ordered = KeyspaceOptions { is_ordered: Some(true), ..KeyspaceOptions::default() };
     let policy = KeyspaceOptions { eviction: Some("lru".into()), ..KeyspaceOptions::default() };
@@ -228,7 +229,9 @@ fn settings_that_older_nodes_lack_need_the_cluster_version() {
             plan::alter(&map, shared, &jitter).map(Change::Alter),
             plan::alter(&map, shared, &policy).map(Change::Alter),
             plan::create(&map, "a", Mode::Raft, &ordered).map(Change::Create),
-            built_in::alter(&map, 0, false, &jitter).map(both),
+            built_in::alter(&map, 0, Default::default(), &jitter).map(both),
+            plan::create(&map, "a", Mode::Paxos, &evicting).map(Change::Create),
+            built_in::alter(&map, 0, Default::default(), &evicting).map(both),
         ] {
             if version < VERSION_SETTINGS {
                 assert_eq!(

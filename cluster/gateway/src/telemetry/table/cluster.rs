@@ -1,5 +1,6 @@
 //! The figures of the cluster, the keyspaces and the gateway.
 
+use evenkeel_node::api::WhenFull;
 use evenkeel_node::api::{KeyspaceInfo, KeyspaceShard, Mode, VERSION_SUPPORTED};
 
 use crate::telemetry::figure::Source::{Keyspaces, Lines, Number, Samples, Text};
@@ -171,6 +172,12 @@ const KEYSPACE: &[Figure<Each>] = &[
     field("expiry_lag_ms_max", Each::Number(|it| it.status.expiry_lag_ms[2]))
         .gauge("evenkeel_keyspace_expiry_lag_max_seconds", "The longest time from a key's expiry to its removal since the start.").milliseconds(),
     field("replication", Each::Text(|it| it.mode.to_string())),
+    field("evicted_keys", Each::Number(|it| it.evicted_keys))
+        .counter("evenkeel_keyspace_evicted_keys_total", "Keys that this node's copies have lost to eviction."),
+    field("eviction_age_ms", Each::Optional(|it| it.eviction_age_ms))
+        .gauge("evenkeel_keyspace_eviction_age_seconds", "In a cache on disk, the time since the latest evicted keys were written.").milliseconds(),
+    unnamed(Each::Optional(|it| Some((it.when_full? == WhenFull::Evict).into())))
+        .gauge("evenkeel_keyspace_evicts_when_full", "In a Paxos or Raft keyspace, 1 with `when_full: evict`, and otherwise 0."),
     unnamed(Each::OnNode(|it, _| Some(it.shards.len())))
         .gauge("evenkeel_keyspace_shards", "Shards of the keyspace."),
     unnamed(Each::OnNode(|it, me| Some(it.shards.iter().filter(|it| it.replicas.iter().any(|name| name == me)).count())))

@@ -176,10 +176,12 @@ impl Admin {
         options: &KeyspaceOptions,
     ) -> Result<Option<Change>, RequestError> {
         if let Some(keyspace) = map.keyspaces().iter().find(|built_in| built_in.name == name) {
-            let is_ordered = self.context.settings().built_in(keyspace.number).is_ordered;
+            let own = self.context.settings().configured(keyspace.number);
+            let configured =
+                built_in::Configured { is_ordered: own.is_ordered, when_full: own.when_full };
             let mut all = map.catalog().built_in().clone();
             all[usize::from(keyspace.number)] =
-                built_in::alter(map, keyspace.number, is_ordered, options).map_err(rejected)?;
+                built_in::alter(map, keyspace.number, configured, options).map_err(rejected)?;
             return Ok(
                 (all != *map.catalog().built_in()).then(|| Change::AlterBuiltIn(Box::new(all)))
             );

@@ -87,12 +87,17 @@ fn database_settings(first: &KeyspaceInfo, map: &PlacementMap) -> (Mode, Keyspac
     options.replicas = keeps_replicas.then_some(first.replicas);
     options.memory_bytes_max =
         first.has_budget.then_some(first.status.bytes_max.max(MEMORY_BYTES_MIN));
-    options.eviction = Some(first.status.eviction.to_owned());
+    // `default` may have a `volatile-*` policy without evicting, which no other keyspace can.
+    let policy = first.status.eviction;
+    let when_full = first.when_full.filter(|_| VERSION_SETTINGS <= map.catalog().version());
+    let is_allowed = when_full.unwrap_or_default().check_policy(mode, policy).is_ok();
+    options.eviction = is_allowed.then(|| policy.to_owned());
     options.default_ttl_ms = Some(first.default_ttl_ms);
     (options.acks, options.conflicts, options.consistency) =
         (first.acks, first.conflicts, first.consistency);
     if VERSION_SETTINGS <= map.catalog().version() {
         options.ttl_jitter_percent = Some(first.ttl_jitter_percent);
+        options.when_full = first.when_full;
         let has_ranges = first.partitioner == Some(Partitioner::Range);
         options.is_ordered = Some(first.is_ordered && mode.uses_consensus() && !has_ranges);
     }

@@ -164,6 +164,7 @@ impl ForwardServer {
                 | Task::Value { .. } => VALUE_SIZE_MAX,
                 Task::Step(step) => step.reply_size(),
                 Task::FlushDb { .. }
+                | Task::Evict(_)
                 | Task::Versions(_)
                 | Task::OpenSession { .. }
                 | Task::ChangePlacement(_)

@@ -14,6 +14,7 @@ use crate::command::{OwnedInvocation, Statement};
 use crate::context::PLACEMENT_GROUP;
 use crate::encoding::entry::RequestId;
 use crate::encoding::reply;
+use crate::task::eviction::EvictionRequest;
 use crate::task::range::RangeTask;
 use crate::task::step::Step;
 use crate::task::{Request, Task, Unserved};
@@ -29,6 +30,8 @@ const QUIET: [u32; 2] = [0, 2];
 const BATCH: [u32; 2] = [0, 3];
 /// Likewise, marks `Request::is_run`.
 const RUN: [u32; 2] = [0, 4];
+/// Likewise, marks an `EvictionRequest`.
+const EVICT: [u32; 2] = [0, 5];
 
 /// A message for a node, and not for one of its groups. Released nodes expect it as a command for
 /// the placement group, and release 0.1.0 rejects it.
@@ -96,10 +99,12 @@ pub(super) fn encode_request(id: u64, request: &Request, map_epoch: u64) -> Forw
             }
         }
         Task::Step(step) => {
-            forward
-                .commands
-                .push(ForwardedCommand { arguments: vec![step.encode_to_vec().into()] });
+            forward.commands.push(of_message(step));
             forward.range_of = STEP.into();
+        }
+        Task::Evict(eviction) => {
+            forward.commands.push(of_message(eviction));
+            forward.range_of = EVICT.into();
         }
         Task::Transaction(Transaction { statements, watches }) => {
             forward.transaction = true;
@@ -144,6 +149,10 @@ pub(super) fn encode_request(id: u64, request: &Request, map_epoch: u64) -> Forw
     forward
 }
 
+fn of_message(message: &impl prost::Message) -> ForwardedCommand {
+    ForwardedCommand { arguments: vec![message.encode_to_vec().into()] }
+}
+
 /// Returns `None` for a kind of request that this release does not know.
 pub(crate) fn decode_request(forward: Forward) -> Option<Request> {
     let request_id = (forward.session != 0).then_some(RequestId {
@@ -186,6 +195,8 @@ pub(crate) fn decode_request(forward: Forward) -> Option<Request> {
         RangeTask::decode(&commands.next()?)?.into()
     } else if forward.range_of == STEP {
         Task::Step(Box::new(Step::decode(commands.next()?.first()?.clone()).ok()?))
+    } else if forward.range_of == EVICT {
+        Task::Evict(Box::new(EvictionRequest::decode(commands.next()?.first()?.clone()).ok()?))
     } else if commands.len() == 1 && !forward.range_of.is_empty() && quiet_ms == 0 {
         Task::Range { command: decode_command(commands.next()?).ok()?, groups: forward.range_of }
     } else if commands.len() == 1 {

@@ -11,9 +11,9 @@ use self::Need::{
     SpareNode, Workload,
 };
 use super::super::NamedWorkload::{
-    Bank, CachedBank, Capacity, Commands, Gossip, Leases, MultiMaster, MultiMasterCommands,
-    PaxosCommands, PaxosKeyspaces, PrimaryReplica, PrimaryReplicaCommands, PubSub, Queues, Raft,
-    Rebalancer, RedisPort, Splits, Tracking, TypedClients, Zones,
+    Bank, CachedBank, Capacity, Commands, Eviction, Gossip, Leases, MultiMaster,
+    MultiMasterCommands, PaxosCommands, PaxosKeyspaces, PrimaryReplica, PrimaryReplicaCommands,
+    PubSub, Queues, Raft, Rebalancer, RedisPort, Splits, Tracking, TypedClients, Zones,
 };
 use super::super::families::Family;
 use super::super::{NamedWorkload, ObjectKind, Plan, Replication};
@@ -91,6 +91,7 @@ const SUBJECTS: &[Subject] = &[
     durable(3, "split/", &[Workload(PaxosCommands), Workload(Splits)]),
     durable(3, "chunks/ chunks/sta chunks/large- storage/", &[Workload(Queues), Shards]),
     durable(3, "tracking/ consensus/", &[Workload(Tracking), Shards]),
+    durable(5, "eviction/", &[Workload(Eviction)]),
     durable(3, "rebalancer/", &[Workload(PaxosKeyspaces), Shards]),
     cached(3, "primary-replica/ rebalancer/", &[Workload(PrimaryReplica), TYPED, REDIRECT]),
     cached(
@@ -200,6 +201,9 @@ impl Need {
                 *knobs = knobs.clone().with_workloads(&[workload]);
                 if workload == Rebalancer {
                     plan.duration = Duration::from_secs(9); // An outage must outlast the delay.
+                } else if workload == Eviction {
+                    (knobs.segment_size, knobs.log_size_max) = (256 << 10, 10 << 20);
+                    knobs.reconfigured = false;
                 }
             }
             MainClients => {

@@ -1,0 +1,259 @@
+//! Finds the oldest keys of the caches by reading the log.
+//!
+//! The segments form a queue in the order of their numbers. One that was read goes to the end, so the keys that were
+//! spared in it count as new, as they do once compaction has copied them. This is the CLOCK algorithm.
+//!
+//! A value with chunks is a candidate only through its root, which every change writes again.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::{Bound, ControlFlow};
+
+use bytes::Bytes;
+use evenkeel_core::placement::catalog::KeyspaceId;
+use evenkeel_engine::Location;
+use evenkeel_engine::store::Store;
+use evenkeel_runtime::clock::wall_ms;
+
+use super::Caches;
+use super::requests::Freed;
+use super::shortage::Shortage;
+use crate::context::keyspace_of;
+use crate::encoding::entry::{Context, context};
+use crate::evaluation::hidden_keys::{chunks_of, is_hidden};
+use crate::storage::{LiveValue, Storage};
+use crate::types::collection::id_of;
+
+/// The limits of one round: its keys, their total size, and the bytes that it reads.
+const ROUND_KEY_COUNT_MAX: usize = 16 * 1024;
+const ROUND_KEY_BYTES_MAX: usize = 2 * 1024 * 1024;
+const ROUND_READ_BYTES_MAX: usize = 32 * 1024 * 1024;
+/// Under `volatile-ttl`, a key goes if its TTL is at most this many times the lower quartile of the TTLs that were
+/// seen.
+const TTL_FACTOR: u64 = 2;
+
+/// A key that may be evicted.
+pub(super) struct Candidate {
+    pub(super) group: u32,
+    pub(super) key: Bytes,
+    pub(super) version: u64,
+    /// The time of its write, unless compaction has copied it since.
+    pub(super) written_at_ms: Option<u64>,
+    pub(super) freed: Freed,
+    /// The prefix of the keys of its chunks, if it has any.
+    pub(super) chunk_prefix: Option<Vec<u8>>,
+    slot: u16,
+    value_size: usize,
+    expires_at_ms: u64,
+    pointer: (Location, u32),
+}
+
+pub(super) struct Candidates<'a> {
+    storage: &'a Storage,
+    caches: &'a Caches,
+    /// The rest of the last piece that was read.
+    queue: VecDeque<Candidate>,
+    cursor: Option<Cursor>,
+    /// For each segment that was read, the newest segment at that time and a serial number.
+    positions: BTreeMap<u32, (u32, u64)>,
+    read_count: u64,
+    /// Closed segments without any candidate. They never get one.
+    barren: BTreeSet<u32>,
+    /// The number of segments that were read since the last gain, and the length of the queue.
+    futile_count: usize,
+    segment_count: usize,
+    /// For each keyspace with `volatile-ttl`, the longest TTL that it evicts, in milliseconds.
+    ttl_limits_ms: BTreeMap<KeyspaceId, u64>,
+}
+
+/// The segment that is being read.
+struct Cursor {
+    segment: u32,
+    offset: u64,
+    is_barren: bool,
+}
+
+impl<'a> Candidates<'a> {
+    pub(super) fn new(storage: &'a Storage, caches: &'a Caches) -> Candidates<'a> {
+        Candidates {
+            storage,
+            caches,
+            queue: VecDeque::new(),
+            cursor: None,
+            positions: BTreeMap::new(),
+            read_count: 0,
+            barren: BTreeSet::new(),
+            futile_count: 0,
+            segment_count: 1,
+            ttl_limits_ms: BTreeMap::new(),
+        }
+    }
+
+    /// Returns the next keys whose eviction would end the shortage, or as many as one round takes.
+    pub(super) async fn take(&mut self, mut shortage: Shortage) -> Vec<Candidate> {
+        let (mut taken, mut key_bytes, mut read_bytes) = (Vec::new(), 0, 0);
+        let first_count = self.read_count;
+        while !shortage.is_empty()
+            && taken.len() < ROUND_KEY_COUNT_MAX
+            && key_bytes < ROUND_KEY_BYTES_MAX
+        {
+            if let Some(candidate) = self.queue.pop_front() {
+                let is_stored = candidate.is_stored(&self.storage.store_of(candidate.group));
+                if is_stored && shortage.concerns(keyspace_of(candidate.group)) {
+                    shortage.subtract(&candidate);
+                    key_bytes += candidate.key.len();
+                    taken.push(candidate);
+                }
+                continue;
+            }
+            // A round takes no key twice.
+            let has_read_all = self.segment_count as u64 <= self.read_count - first_count;
+            if has_read_all || ROUND_READ_BYTES_MAX <= read_bytes {
+                break;
+            }
+            let Some(bytes) = self.read_piece(&shortage).await else { break };
+            read_bytes += bytes;
+        }
+        taken
+    }
+
+    /// Returns those of the keys that this node has no reason to spare.
+    pub(super) fn select<'c>(
+        &mut self,
+        all: &'c [Candidate],
+        takes_all: bool,
+    ) -> Vec<&'c Candidate> {
+        if takes_all {
+            self.ttl_limits_ms.clear();
+            return all.iter().collect();
+        }
+        let now_ms = wall_ms();
+        let ttl_ms = |candidate: &Candidate| candidate.expires_at_ms.saturating_sub(now_ms);
+        for (keyspace, _) in self.caches.iter().filter(|(_, policy)| policy.evicts_by_expiry()) {
+            let own = all.iter().filter(|candidate| keyspace_of(candidate.group) == *keyspace);
+            let mut ttls_ms = Vec::from_iter(own.map(ttl_ms).filter(|ttl_ms| *ttl_ms != 0));
+            ttls_ms.sort_unstable();
+            if let Some(quartile_ms) = ttls_ms.get(ttls_ms.len() / 4) {
+                let limit_ms = self.ttl_limits_ms.entry(*keyspace).or_insert(u64::MAX);
+                *limit_ms = quartile_ms.saturating_mul(TTL_FACTOR).min(*limit_ms);
+            }
+        }
+        let may_go = |candidate: &&Candidate| {
+            let limit_ms = self.ttl_limits_ms.get(&keyspace_of(candidate.group));
+            limit_ms.is_none_or(|limit_ms| ttl_ms(candidate) <= *limit_ms)
+                && !self.storage.store_of(candidate.group).was_read_recently(&candidate.key)
+        };
+        all.iter().filter(may_go).collect()
+    }
+
+    /// Records that a round has evicted enough of its keys.
+    pub(super) fn note_gain(&mut self) {
+        self.futile_count = 0;
+    }
+
+    /// Returns whether every segment was read since the last gain.
+    pub(super) fn has_made_futile_pass(&self) -> bool {
+        self.segment_count < self.futile_count
+    }
+
+    /// Returns whether another pass, which spared no key, has gained nothing either.
+    pub(super) fn is_exhausted(&self) -> bool {
+        self.segment_count == 0 || 2 * self.segment_count + 1 < self.futile_count
+    }
+
+    /// Adds the candidates of the next piece to the queue. Returns its size, or `None` if no segment has any.
+    async fn read_piece(&mut self, shortage: &Shortage) -> Option<usize> {
+        let mut cursor = self.cursor.take().or_else(|| self.next_segment(shortage))?;
+        let piece = self.storage.read_piece(cursor.segment, cursor.offset).await;
+        if let Some(piece) = &piece {
+            self.storage.visit_live_values(piece, |store, value| {
+                let Some(policy) = self.caches.get(&keyspace_of(value.group)) else { return };
+                if !is_hidden(value.key) && (value.expires_at_ms != 0 || !policy.spares_keys()) {
+                    self.queue.push_back(Candidate::of(value, store));
+                }
+            });
+            cursor.is_barren &= self.queue.is_empty() && piece.damaged == 0;
+        }
+        match piece.as_ref().and_then(|piece| piece.next) {
+            Some(offset) => self.cursor = Some(Cursor { offset, ..cursor }),
+            None => self.finish(&cursor),
+        }
+        Some(piece.map_or(0, |piece| piece.size()))
+    }
+
+    /// Returns the first segment of the queue that has live data of a keyspace with a shortage.
+    fn next_segment(&mut self, shortage: &Shortage) -> Option<Cursor> {
+        let (engine, stores) = (self.storage.engine(), self.storage.stores());
+        self.positions.retain(|segment, _| engine.has_segment(*segment));
+        self.barren.retain(|segment| engine.has_segment(*segment));
+        let mut segments = BTreeSet::new();
+        for id in stores.ids() {
+            if self.caches.contains_key(&id.keyspace) && shortage.concerns(id.keyspace) {
+                segments.extend(stores.get(id).live().keys());
+            }
+        }
+        segments.retain(|segment| !self.barren.contains(segment));
+        self.segment_count = segments.len();
+        let position =
+            |segment: &u32| self.positions.get(segment).copied().unwrap_or((*segment, 0));
+        let segment = segments.into_iter().min_by_key(position)?;
+        // A snapshot that is arriving, or an entry that is not applied, makes its values live later.
+        let is_final = !engine.is_open(segment) && segment < engine.start_segment();
+        Some(Cursor { segment, offset: 0, is_barren: is_final })
+    }
+
+    fn finish(&mut self, cursor: &Cursor) {
+        let engine = self.storage.engine();
+        self.read_count += 1;
+        self.futile_count += 1;
+        let newest = engine.log_segment().max(engine.cold_segment());
+        self.positions.insert(cursor.segment, (newest, self.read_count));
+        if cursor.is_barren {
+            self.barren.insert(cursor.segment);
+        }
+    }
+}
+
+impl Candidate {
+    fn of(value: &LiveValue<'_>, store: &Store) -> Candidate {
+        let id = value.value_type.has_chunks().then(|| id_of(value.value)).flatten();
+        let chunk_prefix = id.map(|id| chunks_of(value.key, id));
+        let mut freed = Freed { bytes: value.stored_bytes, key_count: 1 };
+        if let Some(prefix) = &chunk_prefix {
+            store.walk_hidden((Bound::Included(prefix), Bound::Unbounded), |key| {
+                if !key.starts_with(prefix) {
+                    return ControlFlow::Break(());
+                }
+                freed.bytes += u64::from(store.value_size_bound(value.slot, key).unwrap_or(0));
+                freed.key_count += 1;
+                ControlFlow::Continue(())
+            });
+        }
+        let written_at_ms = match context(value.entry_context) {
+            Some(Context::Write(write)) => Some(write.time_ms),
+            _ => None,
+        };
+        Candidate {
+            group: value.group,
+            key: Bytes::copy_from_slice(value.key),
+            version: value.version,
+            written_at_ms,
+            freed,
+            chunk_prefix,
+            slot: value.slot,
+            value_size: value.value.len(),
+            expires_at_ms: value.expires_at_ms,
+            pointer: value.pointer,
+        }
+    }
+
+    /// Reloads the key if it is spilled, which saves a read when its deletion is applied.
+    pub(super) fn reload(&self, store: &mut Store) {
+        let Candidate { slot, ref key, value_size, version, expires_at_ms, pointer, .. } = *self;
+        store.reload_expiring(slot, key, value_size, version, expires_at_ms, pointer);
+    }
+
+    /// Returns whether the key still has this value, in the same place.
+    pub(super) fn is_stored(&self, store: &Store) -> bool {
+        store.refers_to(self.slot, &self.key, self.pointer)
+    }
+}

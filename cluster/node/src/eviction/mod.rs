@@ -1,0 +1,216 @@
+//! Makes room for the keyspaces with `when_full: evict`, by deleting their oldest keys that are not in use.
+//!
+//! | module | responsibility |
+//! | --- | --- |
+//! | `shortage` | how much this node must free |
+//! | `candidates` | reads the oldest keys from the log |
+//! | `requests` | asks the leaders to delete keys, and waits until this node has applied that |
+//!
+//! Every replica looks after its own disk and memory, because it may have less of them than its leader. It names the
+//! victims, and the leader deletes those that are unchanged and were not read recently; see `leader::eviction`.
+//! Replicas have much the same order in their logs, so their oldest segments empty together, and compaction copies
+//! only the keys that were spared.
+//!
+//! **Invariant.** What was requested and is not applied yet counts as freed, so a replica that lags evicts no more
+//! than one that does not.
+
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use evenkeel_core::placement::catalog::KeyspaceId;
+use evenkeel_engine::store::EvictionPolicy;
+use evenkeel_runtime as runtime;
+
+use self::candidates::{Candidate, Candidates};
+use self::requests::Requests;
+use self::shortage::{Gauge, Level, Shortage};
+use crate::context::{DEFAULT_ID, NodeContext, keyspace_of};
+use crate::placement::Placement;
+use crate::replication::Groups;
+use crate::router::GroupClient;
+use crate::snapshot::SnapshotReceiver;
+use crate::storage::{Quota, Storage};
+use crate::task::eviction::EvictionRequest;
+
+mod candidates;
+mod requests;
+mod shortage;
+
+/// The pause between two checks for a shortage while the log is written, and while it is not.
+const BUSY_PAUSE: Duration = Duration::from_millis(10);
+const IDLE_PAUSE: Duration = Duration::from_millis(50);
+/// The pause between two rounds while there is nothing to evict.
+const EXHAUSTED_PAUSE: Duration = Duration::from_millis(500);
+/// A round is futile if it evicts less than one in this many of the keys that it examines.
+const FUTILE_PARTS: usize = 8;
+
+/// The keyspaces that evict, with their policies.
+type Caches = BTreeMap<KeyspaceId, EvictionPolicy>;
+
+#[derive(evenkeel_derive::Tables)]
+pub(crate) struct Evictor {
+    context: Rc<NodeContext>,
+    storage: Rc<Storage>,
+    quota: Rc<Quota>,
+    placement: Rc<Placement>,
+    groups: Rc<Groups>,
+    snapshot_receiver: Rc<SnapshotReceiver>,
+    requests: Rc<Requests>,
+    is_running: Cell<bool>,
+}
+
+impl Evictor {
+    pub(crate) fn new(
+        context: &Rc<NodeContext>,
+        storage: &Rc<Storage>,
+        quota: &Rc<Quota>,
+        placement: &Rc<Placement>,
+        groups: &Rc<Groups>,
+        snapshot_receiver: &Rc<SnapshotReceiver>,
+        client: &Rc<GroupClient>,
+    ) -> Rc<Evictor> {
+        Rc::new(Evictor {
+            context: Rc::clone(context),
+            storage: Rc::clone(storage),
+            quota: Rc::clone(quota),
+            placement: Rc::clone(placement),
+            groups: Rc::clone(groups),
+            snapshot_receiver: Rc::clone(snapshot_receiver),
+            requests: Requests::new(context, storage, groups, client),
+            is_running: Cell::default(),
+        })
+    }
+
+    /// Starts the task that evicts, if some keyspace does. Called periodically.
+    pub(crate) fn tick(self: &Rc<Self>) {
+        if self.is_running.get() || self.storage.loading().count() != 0 {
+            return;
+        }
+        let caches = self.caches();
+        if !caches.is_empty() {
+            self.is_running.set(true);
+            let this = Rc::clone(self);
+            drop(runtime::spawn(async move {
+                this.run(caches).await;
+                this.quota.eviction().set_exhausted(false);
+                this.is_running.set(false);
+            }));
+        }
+    }
+
+    fn caches(&self) -> Caches {
+        let others = self.context.keyspaces().into_iter().map(|shards| shards.keyspace);
+        let caches = others.chain([DEFAULT_ID]).filter(|keyspace| self.context.evicts(*keyspace));
+        caches.map(|keyspace| (keyspace, self.context.settings().of(keyspace).eviction)).collect()
+    }
+
+    /// Evicts until the settings change or the node stops.
+    async fn run(&self, caches: Caches) {
+        let mut gauge = Gauge::new(&self.context, &self.storage, &self.quota, &caches);
+        let mut candidates = Candidates::new(&self.storage, &caches);
+        let mut last_durable = self.storage.engine().durable();
+        while !self.context.is_stopping() && self.caches() == caches {
+            let held_groups = || self.held_groups(&caches);
+            let shortage = gauge.measure(self.requests.freed(), || held_groups().len());
+            if let Some(bytes_max) = gauge.capacity_to_report(self.snapshot_receiver.needs_space())
+            {
+                self.report_capacity(&held_groups(), bytes_max);
+            }
+            if shortage.is_empty() {
+                self.quota.eviction().set_exhausted(false);
+                let durable = self.storage.engine().durable();
+                if std::mem::replace(&mut last_durable, durable) == durable {
+                    runtime::next_tick(IDLE_PAUSE).await;
+                } else {
+                    runtime::sleep(BUSY_PAUSE).await;
+                }
+                continue;
+            }
+            let is_waiting_for = |group: &u32| self.requests.is_waiting_for(*group);
+            if self.requests.is_waiting() && held_groups().iter().all(is_waiting_for) {
+                runtime::sleep(BUSY_PAUSE).await;
+                continue;
+            }
+            let has_gained = self.evict_round(&caches, &mut candidates, shortage).await;
+            let is_exhausted = candidates.is_exhausted();
+            self.quota.eviction().set_exhausted(is_exhausted);
+            if !has_gained {
+                runtime::sleep(if is_exhausted { EXHAUSTED_PAUSE } else { BUSY_PAUSE }).await;
+            }
+        }
+    }
+
+    /// Has the oldest keys deleted. Returns whether any were.
+    async fn evict_round(
+        &self,
+        caches: &Caches,
+        candidates: &mut Candidates<'_>,
+        shortage: Shortage,
+    ) -> bool {
+        let takes_all = Level::Urgent <= shortage.level || candidates.has_made_futile_pass();
+        let pauses_puts = shortage.level == Level::Critical && !candidates.is_exhausted();
+        let mut examined = candidates.take(shortage).await;
+        examined.retain(|candidate| {
+            self.is_held(candidate.group) && !self.requests.is_waiting_for(candidate.group)
+        });
+        let mut by_group = BTreeMap::<u32, Vec<&Candidate>>::new();
+        for candidate in candidates.select(&examined, takes_all) {
+            candidate.reload(&mut self.storage.store_of_mut(candidate.group));
+            by_group.entry(candidate.group).or_default().push(candidate);
+        }
+        // Only a replica that makes progress delays writes, but then those of all its shards.
+        let pauses_puts = pauses_puts && !by_group.is_empty();
+        if pauses_puts {
+            for group in self.held_groups(caches) {
+                by_group.entry(group).or_default();
+            }
+        }
+        let request =
+            EvictionRequest { takes_recent: takes_all, pauses_puts, ..EvictionRequest::default() };
+        for (group, victims) in &by_group {
+            self.requests.send(*group, &request, victims);
+        }
+        self.requests.wait_for(by_group.keys().copied()).await;
+
+        let mut evicted_count = 0;
+        for candidate in &examined {
+            let mut store = self.storage.store_of_mut(candidate.group);
+            if candidate.is_stored(&store) {
+                store.note_spared();
+            } else {
+                evicted_count += 1;
+                self.requests.note_evicted(candidate);
+            }
+        }
+        let is_enough = takes_all || examined.len() <= FUTILE_PARTS * evicted_count;
+        // A shard without a leader may have keys to evict later.
+        if evicted_count != 0 && is_enough || self.requests.is_waiting() {
+            candidates.note_gain();
+        }
+        evicted_count != 0
+    }
+
+    /// Tells the leaders how much this node can hold. Its own keys may be too old for it to name victims.
+    fn report_capacity(&self, groups: &[u32], bytes_max: u64) {
+        let shard_bytes_max = Some(bytes_max / groups.len().max(1) as u64);
+        let request = EvictionRequest { shard_bytes_max, ..EvictionRequest::default() };
+        for group in groups.iter().filter(|group| !self.groups.get(**group).is_leader()) {
+            self.requests.report(*group, request.clone());
+        }
+    }
+
+    /// Returns the groups of these keyspaces of which this node has a replica.
+    fn held_groups(&self, caches: &Caches) -> Vec<u32> {
+        let all = caches.keys().flat_map(|keyspace| self.context.shards(*keyspace).groups());
+        all.filter(|group| self.is_held(*group)).collect()
+    }
+
+    fn is_held(&self, group: u32) -> bool {
+        self.context.has_group(group)
+            && self.context.evicts(keyspace_of(group))
+            && (self.placement.is_voter(group)
+                || self.groups.get(group).core().configuration().contains(self.context.replica()))
+    }
+}

@@ -1,0 +1,236 @@
+//! Measures how much this node must evict.
+//!
+//! The caches may fill three quarters of the disk space and of the memory that the other keyspaces leave. The rest of
+//! the disk holds garbage until whole segments are empty. Nearer to the limit, compaction would copy keys that are
+//! about to be evicted.
+
+use std::collections::BTreeMap;
+
+use evenkeel_core::placement::catalog::KeyspaceId;
+use evenkeel_engine::compaction::HEADROOM_LOW_SEGMENTS;
+use evenkeel_engine::store::Store;
+use evenkeel_runtime::clock::monotonic_us;
+
+use super::Caches;
+use super::candidates::Candidate;
+use super::requests::Freed;
+use crate::context::{NodeContext, keyspace_of};
+use crate::storage::{Quota, Storage};
+
+/// How full the caches may be, and how full they are at `Level::Urgent` and `Level::Critical`.
+const TARGET_PERCENT: u64 = 75;
+const URGENT_PERCENT: u64 = 84;
+const CRITICAL_PERCENT: u64 = 88;
+/// A round frees one part in this many of the capacity beyond the excess, so that entries are not tiny.
+const SLACK_PARTS: u64 = 128;
+/// The segments that hold no values: the headroom of compaction, and the ends of the two open ones.
+const RESERVED_SEGMENTS: u64 = HEADROOM_LOW_SEGMENTS + 2;
+/// Compaction and spilling get this long to make room, before keys are evicted below the target.
+const PATIENCE_US: u64 = 1_000_000;
+/// One part in this many of the keys is then evicted for lack of memory.
+const FULL_MEMORY_PARTS: u64 = 32;
+
+/// What must be freed.
+#[derive(Debug, Default)]
+pub(super) struct Shortage {
+    /// Bytes of the log, from any cache.
+    disk_bytes: u64,
+    /// The number of keys, in each keyspace that lacks memory.
+    key_counts: BTreeMap<KeyspaceId, u64>,
+    pub(super) level: Level,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Level {
+    #[default]
+    Usual,
+    /// No key is spared for its recent use.
+    Urgent,
+    /// Puts also wait.
+    Critical,
+}
+
+pub(super) struct Gauge<'a> {
+    context: &'a NodeContext,
+    storage: &'a Storage,
+    quota: &'a Quota,
+    caches: &'a Caches,
+    no_space: Persistence,
+    no_space_to_follow: Persistence,
+    no_memory: BTreeMap<KeyspaceId, Persistence>,
+}
+
+/// Notices that a condition lasts.
+#[derive(Default)]
+struct Persistence {
+    since_us: Option<u64>,
+}
+
+/// The use of the disk or of the memory by caches, in bytes.
+#[derive(Debug, Clone, Copy)]
+struct Fill {
+    used: u64,
+    capacity: u64,
+}
+
+impl Shortage {
+    pub(super) fn is_empty(&self) -> bool {
+        self.disk_bytes == 0 && self.key_counts.is_empty()
+    }
+
+    /// Returns whether evicting from a keyspace helps.
+    pub(super) fn concerns(&self, keyspace: KeyspaceId) -> bool {
+        self.disk_bytes != 0 || self.key_counts.contains_key(&keyspace)
+    }
+
+    /// Counts a key as evicted.
+    pub(super) fn subtract(&mut self, candidate: &Candidate) {
+        self.disk_bytes = self.disk_bytes.saturating_sub(candidate.freed.bytes);
+        let keyspace = keyspace_of(candidate.group);
+        if let Some(count) = self.key_counts.remove(&keyspace)
+            && candidate.freed.key_count < count
+        {
+            self.key_counts.insert(keyspace, count - candidate.freed.key_count);
+        }
+    }
+}
+
+impl<'a> Gauge<'a> {
+    pub(super) fn new(
+        context: &'a NodeContext,
+        storage: &'a Storage,
+        quota: &'a Quota,
+        caches: &'a Caches,
+    ) -> Gauge<'a> {
+        Gauge {
+            context,
+            storage,
+            quota,
+            caches,
+            no_space: Persistence::default(),
+            no_space_to_follow: Persistence::default(),
+            no_memory: BTreeMap::new(),
+        }
+    }
+
+    /// `freed` is what each keyspace is about to lose. `shard_count` returns the number of this node's replicas.
+    pub(super) fn measure(
+        &mut self,
+        freed: BTreeMap<KeyspaceId, Freed>,
+        shard_count: impl FnOnce() -> usize,
+    ) -> Shortage {
+        let mut shortage = Shortage::default();
+        let disk = self.disk();
+        let mut disk_bytes = disk.excess();
+        shortage.level = disk.level();
+        if let Some(shard_bytes_max) = self.quota.eviction().shard_bytes_max() {
+            let bytes_max = shard_bytes_max.saturating_mul(shard_count() as u64);
+            disk_bytes = disk_bytes.max(disk.used.saturating_sub(bytes_max));
+        }
+        // The ends of segments are unused with large values, and the index takes space with small ones.
+        let is_stuck = self.quota.is_exhausted() && self.storage.engine().retired_count() == 0;
+        if self.no_space.has_lasted(is_stuck && self.quota.is_low_on_space()) {
+            disk_bytes = disk_bytes.max(2 * self.storage.engine().segment_size());
+            shortage.level = shortage.level.max(Level::Urgent);
+        }
+        shortage.disk_bytes = disk_bytes.saturating_sub(freed.values().map(|it| it.bytes).sum());
+
+        let pooled_bytes = self.pooled_key_bytes();
+        for &keyspace in self.caches.keys() {
+            let memory = self.memory(keyspace, pooled_bytes);
+            let key_count = self.sum(keyspace, |store| store.len() as u64);
+            let share = u128::from(key_count) * u128::from(memory.excess());
+            let mut count = share.div_ceil(u128::from(memory.used.max(1))) as u64;
+            let mut level = if key_count == 0 { Level::Usual } else { memory.level() };
+            // Keys cannot be spilled before a checkpoint, or if too many of them have one hash tag.
+            let is_full = self.quota.is_memory_full(keyspace);
+            if self.no_memory.entry(keyspace).or_default().has_lasted(is_full) {
+                count = count.max(key_count.div_ceil(FULL_MEMORY_PARTS));
+                level = level.max(Level::Urgent);
+            }
+            count = count.saturating_sub(freed.get(&keyspace).map_or(0, |it| it.key_count));
+            shortage.key_counts.extend((count != 0).then_some((keyspace, count)));
+            shortage.level = shortage.level.max(level);
+        }
+        shortage
+    }
+
+    /// Returns the bytes that the caches may have on this node, about once a second while it lacks the space to
+    /// follow its leaders.
+    pub(super) fn capacity_to_report(&mut self, snapshot_needs_space: bool) -> Option<u64> {
+        let is_blocked = snapshot_needs_space || !self.quota.has_space_for_put();
+        self.no_space_to_follow.has_lasted(is_blocked).then(|| self.disk().part(TARGET_PERCENT))
+    }
+
+    fn disk(&self) -> Fill {
+        let live_bytes =
+            |keyspace: &KeyspaceId| self.sum(*keyspace, |store| store.live_total().bytes);
+        let used: u64 = self.caches.keys().map(live_bytes).sum();
+        let engine = self.storage.engine();
+        let kept = self.storage.all_stores().live_total().bytes - used
+            + RESERVED_SEGMENTS * engine.segment_size();
+        Fill { used, capacity: engine.capacity().unwrap_or(u64::MAX).saturating_sub(kept) }
+    }
+
+    /// Caches that share the memory pool count together, or each would take most of what the others leave.
+    fn memory(&self, keyspace: KeyspaceId, pooled_bytes: u64) -> Fill {
+        let own_bytes = self.sum(keyspace, Store::bytes_of_keys);
+        let limit = self.quota.keys_bytes_max(self.storage.memory_use(keyspace).1);
+        let other_bytes = if self.is_pooled(keyspace) { pooled_bytes - own_bytes } else { 0 };
+        Fill { used: own_bytes + other_bytes, capacity: limit + other_bytes }
+    }
+
+    fn pooled_key_bytes(&self) -> u64 {
+        let pooled = self.caches.keys().filter(|keyspace| self.is_pooled(**keyspace));
+        pooled.map(|keyspace| self.sum(*keyspace, Store::bytes_of_keys)).sum()
+    }
+
+    fn is_pooled(&self, keyspace: KeyspaceId) -> bool {
+        let table = self.context.settings();
+        table.is_limited_by_pool(&table.of(keyspace), self.storage.memory_use(keyspace).1)
+    }
+
+    fn sum(&self, keyspace: KeyspaceId, value: impl Fn(&Store) -> u64) -> u64 {
+        let by_store = self.context.shards(keyspace).by_store();
+        by_store.map(|shards| value(&self.storage.stores().get(shards.store()))).sum()
+    }
+}
+
+impl Persistence {
+    /// Returns `true` once for each `PATIENCE_US` through which the condition has held.
+    fn has_lasted(&mut self, holds: bool) -> bool {
+        if !holds {
+            self.since_us = None;
+            return false;
+        }
+        let now_us = monotonic_us();
+        let has_lasted = *self.since_us.get_or_insert(now_us) + PATIENCE_US <= now_us;
+        if has_lasted {
+            self.since_us = Some(now_us);
+        }
+        has_lasted
+    }
+}
+
+impl Fill {
+    fn part(self, percent: u64) -> u64 {
+        self.capacity / 100 * percent
+    }
+
+    fn excess(self) -> u64 {
+        match self.used.saturating_sub(self.part(TARGET_PERCENT)) {
+            0 => 0,
+            excess => self.used.min(excess + self.capacity / SLACK_PARTS),
+        }
+    }
+
+    fn level(self) -> Level {
+        if self.part(CRITICAL_PERCENT) < self.used {
+            Level::Critical
+        } else if self.part(URGENT_PERCENT) < self.used {
+            Level::Urgent
+        } else {
+            Level::Usual
+        }
+    }
+}
