@@ -7,7 +7,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use evenkeel_node::config::NODE_COUNT_MAX;
 
-use crate::config::Mode;
+use crate::config::{ByteSize, DISK_SIZE_MIN, Mode};
 use crate::connection::ClientArguments;
 use crate::flag_values::{TIMEOUT_S_MAX, duration, path};
 use crate::input::{MILLISECONDS, SECONDS};
@@ -37,6 +37,11 @@ pub(crate) struct UpArguments {
     /// every start. Sets `listen.resp_keyspace`.
     #[arg(long, value_name = "NAME", value_parser = keyspace_name)]
     pub keyspace: Option<String>,
+    /// Make `default` and its Redis databases a cache on disk, which takes at most this much on each
+    /// node, such as 10GiB. Pass it at every start. Sets `keyspaces.default.when_full` and
+    /// `storage.disk_bytes_max`.
+    #[arg(long, value_name = "SIZE", conflicts_with = "keyspace", value_parser = disk_size)]
+    pub disk_cache: Option<ByteSize>,
     /// Turn on TLS and authentication, with a CA, certificates and an admin key that are created in
     /// the directory. The directory then stays secure without this option.
     #[arg(long)]
@@ -44,6 +49,13 @@ pub(crate) struct UpArguments {
     /// Set a configuration key on every node, e.g. `--set node.memory_max=1GiB`.
     #[arg(long = "set", value_name = "SECTION.KEY=VALUE")]
     pub settings: Vec<String>,
+}
+
+fn disk_size(text: &str) -> Result<ByteSize, String> {
+    let size = ByteSize::parse(text).filter(|size| DISK_SIZE_MIN <= size.0);
+    size.ok_or_else(|| {
+        format!("expected a size of at least {}, such as 10GiB", ByteSize(DISK_SIZE_MIN))
+    })
 }
 
 /// Accepts a keyspace's name, but not its number.

@@ -27,6 +27,7 @@ use crate::{listing, memory};
 
 mod colocation;
 mod conditions;
+mod disk_caches;
 
 /// A list of nodes names at most this many.
 const NAMED_COUNT_MAX: usize = 7;
@@ -99,6 +100,11 @@ struct KeyspaceUsage {
     name: String,
     keys: u64,
     memory_bytes: u64,
+    hits: u64,
+    misses: u64,
+    evicted_keys: u64,
+    /// In a cache on disk, the time since the latest evicted keys were written.
+    eviction_age_ms: Option<u64>,
 }
 
 /// A state that needs an operator, as one node reports it.
@@ -310,10 +316,15 @@ impl Info {
     fn keyspaces(&self) -> Vec<KeyspaceUsage> {
         let usage = |number: u8| {
             let pairs = self.pairs(&format!("keyspace{number}"))?;
+            let figure = |name| pairs.get(name).and_then(|text| text.parse().ok());
             Some(KeyspaceUsage {
                 name: (*pairs.get("name")?).to_owned(),
-                keys: pairs.get("keys")?.parse().ok()?,
-                memory_bytes: pairs.get("bytes_used")?.parse().ok()?,
+                keys: figure("keys")?,
+                memory_bytes: figure("bytes_used")?,
+                hits: figure("hits").unwrap_or(0),
+                misses: figure("misses").unwrap_or(0),
+                evicted_keys: figure("evicted_keys").unwrap_or(0),
+                eviction_age_ms: figure("eviction_age_ms"),
             })
         };
         (0..=u8::MAX).filter_map(usage).collect()
@@ -378,6 +389,7 @@ fn format_overview(status: &ClusterStatus) -> String {
 
     conditions::write(&mut text, nodes);
     write_keyspaces(&mut text, status);
+    disk_caches::write(&mut text, status);
     text.extend(status.rebalancer.as_ref().map(Rebalancer::describe));
     colocation::write(&mut text, &status.colocations);
     text

@@ -20,7 +20,7 @@ use self::child::NodeProcess;
 use self::cluster_dir::ClusterDir;
 use self::ports::{Addresses, Choice};
 use crate::arguments::UpArguments;
-use crate::config::{self, Config, ConfigError, Environment, Mode, Override};
+use crate::config::{self, ByteSize, Config, ConfigError, Environment, Mode, Override};
 use crate::connection::Connection;
 use crate::failure::{Exit, Failure};
 use crate::output::{print_notice, write_out};
@@ -139,6 +139,10 @@ fn plan(arguments: &UpArguments, cluster_dir: &mut ClusterDir) -> Result<Vec<Nod
             own.extend(security::settings(cluster_dir, &name));
         }
         own.extend(arguments.keyspace.iter().map(|name| format!("listen.resp_keyspace={name}")));
+        if let Some(ByteSize(bytes)) = arguments.disk_cache {
+            own.push("keyspaces.default.when_full=evict".to_owned());
+            own.push(format!("storage.disk_bytes_max={bytes}"));
+        }
         refuse_own_keys(&arguments.settings, &own)?;
         // A copy of this file, with other RESP and peer ports, must start as a further node.
         own.push("listen.skip_busy=true".to_owned());

@@ -9,6 +9,7 @@ use evenkeel_node::api::KEYSPACE_NAMES;
 
 use super::cluster_dir::ClusterDir;
 use super::{NodePlan, keyspaces, security};
+use crate::config::ByteSize;
 use crate::config::tls::ClientCertificates;
 use crate::keyspace::Keyspace;
 use crate::status::abridged;
@@ -35,6 +36,13 @@ pub(super) fn text(plans: &[NodePlan], cluster_dir: &ClusterDir, keyspaces: &[Ke
     if initial != KEYSPACE_NAMES[0] {
         let cli = format!("`evenkeel get` and `set` need `--keyspace {initial}`");
         rows.push(("keyspace", format!("Redis clients start in `{initial}`; {cli}")));
+    }
+    if keyspaces.first().is_some_and(Keyspace::is_cache_on_disk) {
+        let room = match plans[0].config.storage.disk_bytes_max {
+            ByteSize(0) => "the disk is full".to_owned(),
+            size => format!("a node has used {size}"),
+        };
+        rows.push(("disk cache", format!("`default` evicts its oldest keys before {room}")));
     }
     let mut text = ready_line(plans, cluster_dir, keyspaces) + "\n";
     text.extend(rows.iter().map(|(name, value)| format!("  {name:<10}  {value}\n")));
