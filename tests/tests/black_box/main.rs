@@ -29,6 +29,7 @@ mod contention;
 mod crash;
 mod credentials;
 mod differential;
+mod disk_cache;
 mod disk_full;
 mod disk_tier;
 mod encryption;

@@ -1,0 +1,115 @@
+//! Paxos and Raft keyspaces with `when_full: evict`. The simulator checks them under faults.
+
+use std::ops::Range;
+
+use crate::binary::{TempDir, run};
+use crate::cluster::{Cluster, wait_until};
+use crate::resp::{Reply, Resp, check, words};
+use crate::standalone::Standalone;
+
+const PAGE_SIZE: usize = 100_000;
+
+/// Writes pages that do not compress, and expects every write to succeed.
+fn write_pages(client: &mut Resp, numbers: Range<usize>, options: &[&[u8]]) {
+    let mut state = 1_u64;
+    let mut next_byte = || {
+        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+        (state >> 56) as u8
+    };
+    let page = Vec::from_iter((0..PAGE_SIZE).map(|_| next_byte()));
+    for number in numbers {
+        let key = format!("page:{number}");
+        let reply = client.call(&[&[b"SET", key.as_bytes(), &page], options].concat()).unwrap();
+        assert_eq!(words(reply), "OK", "page {number}");
+    }
+}
+
+fn count_pages(client: &mut Resp, numbers: Range<usize>) -> usize {
+    let replies = client.ask_all(numbers.map(|number| format!("EXISTS page:{number}")));
+    replies.iter().filter(|reply| **reply == Reply::Integer(1)).count()
+}
+
+#[test]
+#[ignore = "ci"]
+fn a_database_of_the_redis_port_keeps_its_newest_and_its_read_keys() {
+    let temp = TempDir::new();
+    let arguments = ["--disk-cache", "64MiB", "--set", "cluster.shards=2"];
+    let cluster = Cluster::start_with(&temp.path, 1, &arguments);
+    let admin = &mut cluster.connect(1);
+    check(admin, "EVENKEEL KEYSPACE CREATE ledger REPLICATION raft SHARDS 1", "OK");
+    check(admin, "SELECT ledger", "OK");
+    wait_until("the keyspace has a leader", || words(admin.ask("SET page:0 kept")) == "OK");
+
+    let [client, listener] =
+        &mut [(); 2].map(|()| Resp::connect(cluster.redis_port_of(1)).unwrap());
+    check(client, "CONFIG SET maxmemory-policy volatile-lru notify-keyspace-events Ee", "OK");
+    check(listener, "SUBSCRIBE __keyevent@3__:evicted", "subscribe");
+    check(client, "SELECT 3", "OK");
+    write_pages(client, 0..1, &[]);
+    for first in (1..900).step_by(30) {
+        write_pages(client, first..first + 30, &[b"EX", b"3600"]);
+        check(client, "STRLEN page:1", "100000");
+    }
+    assert_eq!([0..2, 2..100, 800..900].map(|numbers| count_pages(client, numbers)), [2, 0, 100]);
+    assert!(words(listener.reply().unwrap()).ends_with("page:2"));
+    check(admin, "GET page:0", "kept");
+
+    let status = run(&["status", "--address", &format!("127.0.0.1:{}", cluster.port)]);
+    let status = String::from_utf8_lossy(&status.out);
+    let table = status.split("cache on disk").nth(1).expect("status has the table");
+    assert!(table.lines().any(|row| row.starts_with("default-3") && row.contains('%')), "{status}");
+    assert!(!words(client.ask("INFO stats")).contains("evicted_keys:0"));
+}
+
+#[test]
+#[ignore = "ci"]
+fn keys_that_cannot_be_spilled_are_evicted_for_their_memory() {
+    let node = Standalone::start(&[
+        "keyspaces.default.when_full=evict",
+        "keyspaces.default.memory_max=1MiB",
+        "cluster.shards=2",
+    ]);
+    let client = &mut node.connect();
+    for first in (0..6_000).step_by(100) {
+        let replies = client.ask_all((first..first + 100).map(|it| format!("SADD {it:04000} 1")));
+        assert_eq!(replies, vec![Reply::Integer(1); 100]);
+    }
+    check(client, &format!("EXISTS {:04000}", 0), "Integer(0)");
+    check(client, &format!("EXISTS {:04000}", 5_999), "Integer(1)");
+    assert!(matches!(client.ask("DBSIZE"), Reply::Integer(2_000..4_200)));
+}
+
+#[test]
+#[ignore = "ci"]
+fn spilled_keys_expire_without_being_read() {
+    let node = Standalone::start(&["keyspaces.default.memory_max=1MiB", "cluster.shards=2"]);
+    let client = &mut node.connect();
+    for first in (0..1_500).step_by(100) {
+        let ttl = |number| if number % 4 == 0 { 3_600 } else { 6 };
+        client.ask_all((first..first + 100).map(|it| format!("SET {it:04000} 1 EX {}", ttl(it))));
+    }
+    wait_until("keys are spilled", || !words(client.ask("INFO all")).contains("shelved_keys:0"));
+    wait_until("the due keys are deleted", || client.ask("DBSIZE") == Reply::Integer(375));
+    assert!(matches!(client.ask(&format!("TTL {:04000}", 0)), Reply::Integer(3_000..3_600)));
+}
+
+#[test]
+fn only_when_full_makes_a_durable_keyspace_evict() {
+    let node = Standalone::start(&["cluster.shards=1"]);
+    let client = &mut node.connect();
+    let mut keyspace = |arguments: &str, expected| {
+        check(client, &format!("EVENKEEL KEYSPACE {arguments}"), expected);
+    };
+    keyspace("CREATE a REPLICATION multi-master WHEN-FULL evict", "only to a paxos or raft");
+    keyspace("ALTER shared WHEN-FULL evict", "`eviction` decides");
+    keyspace("ALTER default WHEN-FULL drop", "use refuse or evict");
+    keyspace("CREATE a REPLICATION raft SHARDS 1 WHEN-FULL evict EVICTION volatile-ttl", "OK");
+    keyspace("ALTER a WHEN-FULL refuse", "evicts no key unless");
+    keyspace("ALTER a WHEN-FULL refuse EVICTION lru", "OK");
+    keyspace("ALTER default EVICTION lru", "OK");
+    keyspace("SHOW default", "refuse");
+    check(client, "CONFIG SET maxmemory-policy allkeys-lfu", "`when_full`");
+    check(client, "EVENKEEL KEYSPACE ALTER default WHEN-FULL evict", "OK");
+    check(client, "CONFIG SET maxmemory-policy allkeys-lfu", "OK");
+    check(client, "CONFIG GET maxmemory-policy", "allkeys-lfu");
+}
