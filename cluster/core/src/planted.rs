@@ -87,6 +87,8 @@ planted_bugs! {
     NoOpKeepsLease => "node/no-op-keeps-lease",
     /// A node that gets a shard back accepts the fills for its earlier leases.
     LeaseOutlivesPrimary => "node/lease-outlives-primary",
+    /// A waiter gets the value of a refused fill whose lease was granted before it arrived.
+    EarlyFillHandedOver => "node/early-fill-handed-over",
     /// An intent is removed once the writes of its first entry are applied.
     IntentFinishedEarly => "node/intent-finished-early",
     /// After long work, a node blames its peers for the silence.

@@ -218,6 +218,8 @@ probes! {
     LeaseGranted => "leases/granted",
     /// A fill comes after the end of its lease.
     FillRefused => "leases/fill-refused",
+    /// A waiter gets the value of a refused fill.
+    FillHandedOver => "leases/fill-handed-over",
     /// A read has seen an uncommitted write.
     ReadAwaitsWrite => "primary-replica/read-awaits-write",
     /// A write was executed, and its client is told that the outcome is unknown.

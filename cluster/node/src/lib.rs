@@ -24,6 +24,7 @@
 //! | `transport` | connections to peers, request forwarding |
 //! | `state_machine` | applying entries, client sessions, views of the keys |
 //! | `storage` | the log and the stores, disk quota, key spilling |
+//! | `leases` | the right of one client to fill a key |
 //! | `task` | requests for a consensus group, local or forwarded |
 //! | `command` | rows and handlers of the data commands, transactions, scripts; no I/O |
 //! | `types` | how strings and collections are stored |
@@ -51,6 +52,7 @@ mod eviction;
 pub mod fuzzing;
 mod gossip;
 mod health;
+mod leases;
 mod long_work;
 mod maintenance;
 mod memory_pool;

@@ -41,7 +41,7 @@ impl FillOptions {
 
 impl Client {
     /// Returns a key's value. If it is missing, one of all clients calls `compute`, and its result is stored unless
-    /// the key was written or deleted meanwhile. The keyspace must be primary-replica or local.
+    /// the key was written or deleted meanwhile. The keyspace must not be multi-master.
     ///
     /// # Errors
     ///
@@ -106,10 +106,16 @@ async fn get_or_fill<E: From<ClientError>>(
         wait.as_millis().min(BLOCK_MS),
     ]
     .map(|ms| ms.to_string().into_bytes());
+    let (mut ticket, mut has_tickets) = (None::<Vec<u8>>, true);
     for _ in 0..wait.as_millis().div_ceil(BLOCK_MS).max(1) {
-        match &send(&[b"GETLEASE", key, &lease, b"REFRESH", &refresh, b"BLOCK", &block]).await? {
+        let mut words: Vec<&[u8]> =
+            vec![b"GETLEASE", key, &lease, b"REFRESH", &refresh, b"BLOCK", &block];
+        words.extend(ticket.iter().flat_map(|ticket| [b"TICKET", &ticket[..]]));
+        match &send(&words).await? {
+            // A server before 0.4.0 has no tickets.
+            Reply::Error(_) if ticket.is_some() => (ticket, has_tickets) = (None, false),
             Reply::Error(text) => return Err(ClientError::Server(text.clone()).into()),
-            Reply::Array(parts) if let [_, _, Reply::Bulk(token)] = &parts[..] => {
+            Reply::Array(parts) if let [_, _, Reply::Bulk(token), ..] = &parts[..] => {
                 let result = compute().await;
                 let sent = match &result {
                     Ok(value) => send(&[b"SETLEASE", key, token, value, b"PX", &ttl]).await,
@@ -117,10 +123,13 @@ async fn get_or_fill<E: From<ClientError>>(
                 };
                 return result.and_then(|value| Ok(sent.map(|_| value)?));
             }
-            Reply::Array(parts) if let [_, Reply::Bulk(value), _] = &parts[..] => {
+            Reply::Array(parts) if let [_, Reply::Bulk(value), ..] = &parts[..] => {
                 return Ok(value.to_vec());
             }
-            _ => (),
+            Reply::Array(parts) if let [_, _, _, Reply::Bulk(next)] = &parts[..] => {
+                ticket = Some(next.to_vec());
+            }
+            _ => ticket = has_tickets.then(|| b"0".to_vec()),
         }
     }
     compute().await

@@ -45,7 +45,8 @@ impl NamedClient for Client {
             1..4 => &["read", "read", "refresh", "block"],
             _ => &["fill"],
         };
-        (*random.pick(verbs), random.below(KEY_COUNT as u64))
+        // Half of the steps are on one key, which is invalidated faster than it is filled.
+        (*random.pick(verbs), if random.coin() { 0 } else { random.below(KEY_COUNT as u64) })
     }
 
     async fn act(
@@ -54,12 +55,12 @@ impl NamedClient for Client {
         session: &mut PushSession,
         (verb, number): (&str, u64),
     ) -> Option<()> {
-        keyspaces::select(world, session, CACHE).await?;
+        keyspaces::select(world, session, keyspace(world)).await?;
         let key = number as usize % KEY_COUNT;
         match verb {
             "read" => self.read(world, session, key, "").await,
             "refresh" => self.read(world, session, key, " REFRESH 1500").await,
-            "block" => self.read(world, session, key, " BLOCK 20").await,
+            "block" => self.read(world, session, key, " BLOCK 120").await,
             "fill" => self.fill(world, session, key).await,
             _ => invalidate(world, session, key, verb).await,
         }
@@ -116,7 +117,7 @@ impl Client {
             world.fail_keyspace(
                 Self::WORKLOAD.oracle(),
                 claim,
-                (CACHE, Some(name(key).as_bytes())),
+                (keyspace(world), Some(name(key).as_bytes())),
                 Vec::new(),
             );
         }
@@ -139,6 +140,10 @@ async fn invalidate(
     let invalidated = &mut world.source.borrow_mut().invalidated[key];
     *invalidated = version.max(*invalidated);
     Some(())
+}
+
+fn keyspace(world: &World) -> u8 {
+    if world.plan.knobs.has_workload(NamedWorkload::DurableLeases) { 0 } else { CACHE }
 }
 
 fn name(key: usize) -> String {

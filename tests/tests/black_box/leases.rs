@@ -26,7 +26,8 @@ fn every_write_ends_a_lease() {
     let dir = TempDir::new();
     let cluster = Cluster::start_small(&dir.path, 3);
     create(&mut cluster.connect(1), "own", "local");
-    for (node, keyspace) in [(1, "cache"), (1, "own"), (1, "shared"), (2, "shared")] {
+    for (node, keyspace) in [(1, "cache"), (1, "own"), (1, "shared"), (2, "shared"), (2, "default")]
+    {
         let client = &mut crate::primary_replica::select(&cluster, node, keyspace);
         if keyspace == "shared" {
             crate::primary_replica::wait_until_settled(client);
@@ -70,8 +71,9 @@ fn every_write_ends_a_lease() {
 fn leases_are_bounded_and_refused_where_they_cannot_work() {
     let node = Standalone::start(&["keyspaces.cache.memory_max=1MiB"]);
     let client = &mut node.connect();
-    client.ask("SET k 1");
-    check(client, "GETLEASE k 1", "primary-replica or local");
+    create(client, "carts", "multi-master");
+    check(client, "SELECT carts", "OK");
+    check(client, "GETLEASE k 1", "multi-master");
     ["SELECT cache", "SADD set 1"].iter().for_each(|it| drop(client.ask(it)));
     check(client, "GETLEASE set 1", "WRONGTYPE");
     check(client, "GETLEASE k 0", "1 to 3600000 ms");
@@ -84,6 +86,30 @@ fn leases_are_bounded_and_refused_where_they_cannot_work() {
     wait_until("the leases are counted", || {
         words(client.ask("INFO everything")).contains("fill_leases:2000")
     });
+}
+
+#[test]
+fn a_waiter_gets_a_refused_fill_only_if_its_lease_is_later_than_the_wait() {
+    let node = Standalone::start(&[]);
+    for keyspace in ["default", "cache"] {
+        let client = &mut node.connect();
+        check(client, &format!("SELECT {keyspace}"), "OK");
+        let early = lease(client, "k 90000 ID 7");
+        assert_eq!(lease(client, "k 90000 ID 7"), early);
+        let waiting = words(client.ask("GETLEASE k 90000 TICKET 0"));
+        let again = format!("GETLEASE k 90000 TICKET {}", waiting.rsplit(' ').next().unwrap());
+        client.ask("DEL k");
+        let late = lease(client, "k 90000");
+        check(client, &format!("SETLEASE k {early} early"), "Integer(0)");
+        check(client, &again, "wait");
+
+        client.ask("DEL k");
+        lease(client, "k 90000");
+        check(client, &format!("SETLEASE k {late} late"), "Integer(0)");
+        assert!(words(client.ask(&again)).starts_with("hit late"));
+        check(client, "GETLEASE k 90000 BLOCK 20", "wait");
+        check(client, "EXISTS k", "Integer(0)");
+    }
 }
 
 #[test]

@@ -37,7 +37,7 @@ const NODE_SOURCE: &str = "cluster/node/src/";
 /// rules out cycles.
 const NODE_MODULES: &str = "fuzzing server rebalancer health cluster recovery multi_master \
     primary_replica eviction router maintenance snapshot replication memory_pool cache pubsub placement gossip \
-    transport state_machine storage task command types evaluation api compat pipeline \
+    transport state_machine storage leases task command types evaluation api compat pipeline \
     protocol_events encoding context long_work config error diagnostics";
 
 const GATEWAY_MODULES: &str = "gateway connection thrift http grpc rest commands console listener \

@@ -66,7 +66,7 @@ pub(super) fn routes() -> OpenApiRouter {
 
 /// Read a key, or get the lease to fill it
 ///
-/// The keyspace must be primary-replica or local.
+/// The keyspace must not be multi-master.
 #[utoipa::path(
     post, path = "/v1/keyspaces/{keyspace}/leases/{*key}", tag = "keys",
     params(KeyPath, LeaseQuery),

@@ -31,6 +31,7 @@ use crate::context::{Feature, KeyspaceSettings, NodeContext, TtlSettings};
 use crate::diagnostics::observe::digest;
 use crate::evaluation::events::Event;
 use crate::evaluation::{REPLY_SIZE_MAX, hidden_keys};
+use crate::leases::Leases;
 use crate::long_work;
 use crate::pipeline::{Entry, Kind, PipelineOrder, Slots};
 use crate::pubsub::ChangeFeed;
@@ -66,7 +67,7 @@ pub(crate) struct LocalCache {
     /// The memory pool may soon evict keys, however far the store is from its budget.
     is_pool_short: Cell<bool>,
     store: RefCell<Store>,
-    leases: RefCell<leases::Leases>,
+    leases: RefCell<Leases>,
     /// The version of the latest write.
     last_version: Cell<u64>,
     /// The size of the largest value that was ever stored or forwarded.

@@ -60,6 +60,7 @@ impl Resolver {
         for number in self.context.groups() {
             let mut group = self.groups.get_mut(number);
             group.tick_locks(timeout_ms);
+            group.expire_fill_leases();
             let all = &group.machine().transactions;
             if !group.is_leader() || all.intents().is_empty() && all.decisions().is_empty() {
                 continue;

@@ -45,7 +45,7 @@ pub(crate) const HAS_PATTERNS: Properties = 1 << 17;
 
 /// A command on leases, which only a keyspace in memory executes.
 pub(crate) const LEASE: Properties = 1 << 18;
-/// `GETLEASE` without `REFRESH`, for which any value is a hit.
+/// `GETLEASE` without `REFRESH` and `TICKET`, for which any value is a hit.
 pub(crate) const PLAIN_LEASE: Properties = 1 << 19;
 /// `GETLEASE` with `BLOCK`.
 pub(crate) const AWAITS_FILL: Properties = 1 << 20;

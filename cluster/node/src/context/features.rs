@@ -21,6 +21,8 @@ pub(crate) enum Feature {
     CopiesInSteps,
     /// A replica has its leader evict keys of a durable keyspace.
     Eviction,
+    /// Paxos and Raft keyspaces have leases, and a waiter can get the value of a refused fill.
+    FillTickets,
     /// A shard combines its own HyperLogLogs or bitmaps for a coordinator.
     Folds,
     /// The sweeper collects the chunks that a collection no longer uses.
@@ -61,7 +63,7 @@ impl Feature {
             | Feature::SubscriptionsInParts
             | Feature::WaitQueues
             | Feature::WritesInParts => VERSION_BULK_WORK,
-            Feature::Eviction => VERSION_SETTINGS,
+            Feature::Eviction | Feature::FillTickets => VERSION_SETTINGS,
             Feature::Folds => VERSION_FOLDS,
             Feature::CacheDecisions | Feature::Receipts | Feature::ResentBatches => {
                 VERSION_ONE_FAILURE

@@ -20,6 +20,7 @@ use crate::diagnostics::observe::{Fact, observe};
 use crate::encoding::bounds::Bounds;
 use crate::encoding::transaction::Record;
 use crate::evaluation::{Chunking, Write};
+use crate::leases::Lookup;
 use crate::pubsub::ChangeFeed;
 use crate::replication::group::Group;
 use crate::state_machine::{
@@ -30,6 +31,7 @@ use crate::task::{Request, Task};
 
 mod entries;
 mod key_range;
+mod leases;
 mod steps;
 mod transactions;
 
@@ -70,6 +72,10 @@ pub(crate) struct Evaluated {
     /// The encoded bounds of the key range, if the task changes them.
     pub(crate) new_bounds: Option<Vec<u8>>,
     pub(crate) record: Option<Box<Record>>,
+    /// The keys that a command could have changed. Empty unless the group has leases.
+    pub(super) targets: Vec<Bytes>,
+    /// What a `GETLEASE` has found. Its reply follows once the leader is confirmed.
+    pub(super) lookup: Option<Box<Lookup>>,
 }
 
 impl Evaluated {
@@ -88,6 +94,8 @@ impl Evaluated {
             sees_unlogged_expiry: false,
             new_bounds: None,
             record: None,
+            targets: Vec::new(),
+            lookup: None,
         }
     }
 
@@ -117,6 +125,9 @@ struct Draft<'a> {
     bounds: Option<Bounds>,
     new_bounds: Option<Vec<u8>>,
     record: Option<Box<Record>>,
+    /// `None` unless the group has leases.
+    targets: Option<Vec<Bytes>>,
+    lookup: Option<Box<Lookup>>,
 }
 
 impl Evaluator {
@@ -173,6 +184,8 @@ impl Evaluator {
             bounds,
             new_bounds: None,
             record: None,
+            targets: (!group.fill_leases.is_empty()).then(Vec::new),
+            lookup: None,
         };
         let reply = match &request.task {
             Task::Transaction(batch) if request.is_batch => draft.run_batch(group, batch, &view),
@@ -181,29 +194,26 @@ impl Evaluator {
         view.check()?;
         draft.move_chunks_ahead(group);
         let may_pop = view.saw_collection() || draft.has_popped;
-        let (
-            reply,
-            Draft { writes, changes, mut conditions, new_bounds, leading, may_add, record, .. },
-        ) = (reply?, draft);
+        let (reply, mut conditions) = (reply?, draft.conditions);
         // Keep the first condition on each key. Watches were added in reverse, so the last watch of
         // a key wins.
         conditions.sort_by(|(one, _), (other, _)| one.cmp(other));
         conditions.dedup_by(|(later, _), (earlier, _)| later == earlier);
-        let (speculative, sees_unlogged_expiry) =
-            (view.was_speculative(), view.saw_unlogged_expiry());
         Ok(Evaluated {
             reply,
-            writes,
-            changes,
+            writes: draft.writes,
+            changes: draft.changes,
             conditions,
             may_pop,
-            may_add,
-            leading,
-            speculative,
+            may_add: draft.may_add,
+            leading: draft.leading,
+            speculative: view.was_speculative(),
             proposed: Vec::new(),
-            sees_unlogged_expiry,
-            new_bounds,
-            record,
+            sees_unlogged_expiry: view.saw_unlogged_expiry(),
+            new_bounds: draft.new_bounds,
+            record: draft.record,
+            targets: draft.targets.unwrap_or_default(),
+            lookup: draft.lookup,
         })
     }
 
@@ -289,6 +299,9 @@ impl Draft<'_> {
         match task {
             Task::InRange(task) => self.run_in_range(group, task, view),
             Task::Step(step) => self.run_step(group, step, view),
+            Task::Command(owned) if owned.borrowed().is_on_leases() => {
+                self.run_on_lease(group, &owned.borrowed(), view)
+            }
             Task::Command(owned) => self.run(owned, view),
             Task::FlushDb { upto, from } => {
                 let reply;
@@ -360,6 +373,10 @@ impl Draft<'_> {
         let done = command.evaluate(&mapping.view(view), mapping.wall_ms()).map_err(|keys| {
             Missing::Values(keys.iter().map(|key| Bytes::copy_from_slice(key)).collect())
         })?;
+        if let Some(targets) = self.targets.as_mut().filter(|_| command.is_write()) {
+            let changeable = command.key_permissions().filter(|(_, needed)| needed.may_change());
+            targets.extend(changeable.map(|(key, _)| owned.share(key)));
+        }
         self.may_add |= !done.writes.is_empty() && command.may_add(&done);
         if self.feed.is_wanted() {
             self.changes.extend(done.changes());

@@ -10,6 +10,7 @@ use std::rc::{Rc, Weak};
 use evenkeel_core::consensus::{
     LogIndex, Message, Micros, ProposalId, ReadId, ReplicaId, Role, Token,
 };
+use evenkeel_core::planted::PlantedBug;
 use evenkeel_core::raft::Terms;
 use evenkeel_core::replica::Replica;
 use evenkeel_engine::batch::Batch;
@@ -22,6 +23,7 @@ use crate::context::NodeContext;
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::encoding::bounds::Bounds;
 use crate::encoding::entry::LeaderTerm;
+use crate::leases::Leases;
 use crate::replication::entry_locations::EntryLocations;
 use crate::replication::fencing::Repair;
 use crate::replication::follower_read::FollowerState;
@@ -36,6 +38,9 @@ use crate::state_machine::{Clock, Moment, SnapshotView, StateMachine, TimeMappin
 use crate::storage::UnappliedBytes;
 use crate::transport::MajorityClock;
 
+/// Maximum number of leases that one call of `expire_fill_leases` frees.
+const EXPIRED_LEASES_MAX: usize = 1_024;
+
 /// This node's replica of one consensus group.
 #[derive(evenkeel_derive::Tables)]
 pub(crate) struct Group {
@@ -47,6 +52,8 @@ pub(crate) struct Group {
     pub(super) majority_clock: Rc<MajorityClock>,
     pub(super) proposals: Proposals,
     pub(super) locks: Locks,
+    /// The leases to fill keys that this replica has granted in its term as leader.
+    pub(super) fill_leases: Leases,
     pub(super) large_write: Option<Box<LargeWrite>>,
     pub(super) last_commit: LastCommit,
     pub(super) role: Role,
@@ -112,6 +119,7 @@ impl Group {
             majority_clock: Rc::default(),
             proposals: Proposals::default(),
             locks: Locks::default(),
+            fill_leases: Leases::default(),
             large_write: None,
             last_commit: LastCommit::default(),
             role,
@@ -407,10 +415,18 @@ impl Group {
         self.locks.on_applied(&self.machine.transactions, self.machine.applied);
     }
 
+    /// Frees some of the leases to fill keys that have ended. Must be called periodically.
+    pub(crate) fn expire_fill_leases(&mut self) {
+        self.fill_leases.expire(EXPIRED_LEASES_MAX);
+    }
+
     /// Clears the leader state after leadership was lost, and ends the pending requests.
     pub(crate) fn abandon_requests(&mut self) {
         self.locks = Locks::default();
         self.large_write = None;
+        if !PlantedBug::LeaseOutlivesPrimary.is_planted() {
+            self.fill_leases = Leases::default();
+        }
         self.deposed.notify_waiters();
         for (_, sender) in std::mem::take(&mut self.reads) {
             let _gone = sender.send(ReadOutcome::Refused);

@@ -46,6 +46,7 @@ mod batch;
 mod eviction;
 mod expired_keys;
 pub(super) mod large_write;
+mod leases;
 mod range;
 
 /// Serves requests in the groups that this node leads.
@@ -190,7 +191,7 @@ impl Leader {
         request: &Request,
         state: &AttemptState,
     ) -> Attempt<LogIndex> {
-        let AttemptState { confirmed, ref fetched, since_ms, .. } = *state;
+        let AttemptState { ref fetched, since_ms, .. } = *state;
         // A moved key that has expired in its source must not reappear.
         if let Task::InRange(task) = &request.task
             && let RangeTask::Ingest { time_ms, .. } | RangeTask::Activate { time_ms, .. } = **task
@@ -223,6 +224,28 @@ impl Leader {
         {
             return self.propose_time_advance(group, now_ms);
         }
+        if let Task::Command(command) = &request.task
+            && command.borrowed().is_on_leases()
+        {
+            let conclude = |group: &mut Group, evaluated| {
+                self.conclude(group, request, state, evaluated, (now, now_ms))
+            };
+            return self.serve_on_lease(group, &command.borrowed(), evaluated, conclude);
+        }
+        group.end_fill_leases(&request.task, &evaluated);
+        self.conclude(group, request, state, evaluated, (now, now_ms))
+    }
+
+    /// Answers or proposes a request that was evaluated at `now`, which is `now_ms` in the group's time.
+    #[inline]
+    fn conclude(
+        &self,
+        group: &mut Group,
+        request: &Request,
+        &AttemptState { confirmed, ref fetched, .. }: &AttemptState,
+        evaluated: Evaluated,
+        (now, now_ms): (Moment, u64),
+    ) -> Attempt<LogIndex> {
         if evaluated.writes.is_empty() && !self.needs_log(request, &evaluated) {
             if !self.evaluator.is_valid_after_failover(request, &evaluated) {
                 return self.propose_time_advance(group, now_ms);

@@ -131,14 +131,14 @@ impl Router {
         command: &Invocation<'_>,
         order: &PipelineOrder,
     ) -> Execution {
-        let kind = match (command.is_write(), command.over_all_keys().is_some()) {
+        let kind = match (command.needs_session(), command.over_all_keys().is_some()) {
             // `FLUSHDB` and `FLUSHALL` must follow all earlier writes and precede all later commands.
             (true, true) => Kind::Exclusive,
             (true, false) => Kind::Write,
             (false, _) => Kind::Read,
         };
         let is_read = kind == Kind::Read && command.row.spec().has_keys();
-        let reads_replicas = is_read && order.reads_replicas();
+        let reads_replicas = is_read && order.reads_replicas() && !command.is_on_leases();
         let mut slots = Slots::None;
         let job = match self.job(shards, command, &mut slots) {
             Ok(job) => job,

@@ -263,7 +263,9 @@ impl Node {
         let Some(route) = self.placement.route(keyspace) else { return 0 };
         match route {
             // The clients that wait must leave memory for the one that fills.
-            Route::PrimaryReplica(_) if command.may_await_fill() => AWAITED_VALUE_SIZE,
+            Route::PrimaryReplica(_) | Route::Consensus(_) if command.may_await_fill() => {
+                AWAITED_VALUE_SIZE
+            }
             Route::Local(id) if command.returns_values() => values_size(command.keys(), |key| {
                 self.memory_keyspace(id).value_size(key, command.returned_count())
             }),

@@ -2,13 +2,17 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
+use evenkeel_core::placement::catalog::VERSION_SETTINGS;
 use evenkeel_runtime as runtime;
 use evenkeel_runtime::clock::monotonic_us;
+use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 
 use crate::api::{Execution, LeaseCounters};
-use crate::command::leases::{Times, refusal};
-use crate::command::{Invocation, unknown_keyspace};
+use crate::command::leases::{LeaseOptions, refusal};
+use crate::command::{Invocation, OwnedInvocation, unknown_keyspace};
+use crate::context::{Feature, Shards};
 use crate::pipeline::PipelineOrder;
 use crate::placement::Route;
 use crate::server::Node;
@@ -48,11 +52,12 @@ impl Node {
         is_wanted: impl Fn() -> bool,
     ) -> Reply {
         let (route, mut reply) = (self.placement.route(keyspace), first.reply().await);
-        let start_us = monotonic_us();
-        while must_wait(&reply) {
+        let (start_us, options) = (monotonic_us(), LeaseOptions::of(command));
+        let has_tickets =
+            self.context.supports(Feature::FillTickets) || !self.is_forwarded(keyspace);
+        while let Some(ticket) = ticket_to_wait(&reply) {
             let waited_us = monotonic_us() - start_us;
-            let left_us @ 1.. = (1000 * Times::of(command).block_ms).saturating_sub(waited_us)
-            else {
+            let left_us @ 1.. = (1000 * options.block_ms).saturating_sub(waited_us) else {
                 break;
             };
             let pause_us = (waited_us / 4).clamp(PAUSE_US_MIN, PAUSE_US_MAX).min(left_us);
@@ -61,7 +66,14 @@ impl Node {
             {
                 break;
             }
-            reply = self.invoke_on_lease(keyspace, command, order).reply().await;
+            let repeated = match has_tickets {
+                true => with_option(command, b"TICKET", &ticket),
+                false => command.into_owned(),
+            };
+            reply = self.invoke_on_lease(keyspace, &repeated.borrowed(), order).reply().await;
+        }
+        if let (Reply::Array(parts), None) = (&mut reply, options.ticket) {
+            parts.truncate(3);
         }
         reply
     }
@@ -78,12 +90,43 @@ impl Node {
             Some(Route::PrimaryReplica(id)) => {
                 self.primary_replica.dispatcher.execute(id, command, order)
             }
-            Some(Route::Consensus(_) | Route::MultiMaster(_)) => Execution::Done(refusal().into()),
+            Some(Route::Consensus(shards)) => self.invoke_on_leader(shards, command, order),
+            Some(Route::MultiMaster(_)) => Execution::Done(refusal().into()),
             None => Execution::Done(unknown_keyspace(keyspace.into())),
         }
     }
+
+    fn invoke_on_leader(
+        &self,
+        shards: Shards,
+        command: &Invocation<'_>,
+        order: &PipelineOrder,
+    ) -> Execution {
+        if !self.context.supports(Feature::FillTickets) {
+            return Execution::Done(ErrorKind::FailedPrecondition.reply(format_args!(
+                "leases need a primary-replica or local keyspace below cluster version \
+                 {VERSION_SETTINGS}: upgrade all nodes, and then run `evenkeel cluster upgrade`"
+            )));
+        } else if !command.returns_values() || LeaseOptions::of(command).request_id.is_some() {
+            return self.router.execute(shards, command, order);
+        }
+        // The router may repeat a read, and the client would then wait for its own lease.
+        let id = (runtime::random_u64() >> 1).to_string();
+        self.router.execute(shards, &with_option(command, b"ID", id.as_bytes()).borrowed(), order)
+    }
 }
 
-fn must_wait(reply: &Reply) -> bool {
-    matches!(reply, Reply::Array(parts) if matches!(parts[..], [_, Reply::Null, Reply::Null]))
+/// Returns the ticket for the next request if the reply is `wait`.
+fn ticket_to_wait(reply: &Reply) -> Option<Bytes> {
+    let Reply::Array(parts) = reply else { return None };
+    match &parts[..] {
+        [_, Reply::Null, Reply::Null, Reply::Bulk(ticket)] => Some(ticket.clone()),
+        [_, Reply::Null, Reply::Null] => Some(Bytes::from_static(b"0")),
+        _ => None,
+    }
+}
+
+/// Appends an option to a `GETLEASE`. It replaces an earlier one of that name.
+fn with_option(command: &Invocation<'_>, name: &[u8], number: &[u8]) -> OwnedInvocation {
+    OwnedInvocation::of(&Vec::from_iter(command.arguments.iter().chain([name, number])))
 }

@@ -155,7 +155,7 @@ impl Request {
     /// Returns whether the task is a write, which needs a request id.
     pub(crate) fn needs_session(&self) -> bool {
         match &self.task {
-            Task::Command(command) => command.borrowed().is_write(),
+            Task::Command(command) => command.borrowed().needs_session(),
             Task::Transaction(transaction) => !transaction.only_reads(),
             Task::FlushDb { .. } => true,
             Task::InRange(task) => task.is_write(),

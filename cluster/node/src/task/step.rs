@@ -69,6 +69,9 @@ pub(crate) struct Read {
     /// Make other writers of these keys wait.
     #[prost(bool, tag = "4")]
     pub(crate) reserves: bool,
+    /// The transaction has write commands that change nothing, so the leases on these keys end.
+    #[prost(bool, tag = "5")]
+    pub(crate) ends_leases: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, prost::Message)]

@@ -101,11 +101,13 @@ pub enum NamedWorkload {
     OneFailure,
     /// A keyspace with `when_full: evict` takes more than its logs hold. The victim's log is the smallest.
     Eviction,
+    /// `Leases` uses `default` instead of a primary-replica keyspace.
+    DurableLeases,
 }
 
 /// Each workload in the order of the variants, with its name and the numbers of its clients in a decision
 /// log. No main client has such a number.
-const TABLE: [(NamedWorkload, &str, Range<u32>); 38] = [
+const TABLE: [(NamedWorkload, &str, Range<u32>); 39] = [
     (NamedWorkload::Commands, "commands", 1_000..1_004),
     (NamedWorkload::ManyKeys, "many-keys", 1_010..1_011),
     (NamedWorkload::PrimaryReplica, "primary-replica", 1_020..1_025),
@@ -144,6 +146,7 @@ const TABLE: [(NamedWorkload, &str, Range<u32>); 38] = [
     (NamedWorkload::Listings, "listings", 1_250..1_256),
     (NamedWorkload::OneFailure, "one-failure", 0..0),
     (NamedWorkload::Eviction, "eviction", 1_260..1_264),
+    (NamedWorkload::DurableLeases, "durable-leases", 0..0),
 ];
 
 impl NamedWorkload {

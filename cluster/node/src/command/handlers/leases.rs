@@ -1,4 +1,4 @@
-//! The rows and the syntax of the commands on leases. `cache::leases` executes them.
+//! The rows and the syntax of the commands on leases. `cache::leases` and `leader::leases` execute them.
 
 use evenkeel_core::placement::catalog::VERSION_BULK_WORK;
 use evenkeel_wire::arguments::List;
@@ -28,10 +28,14 @@ const DURATION_MS_MAX: i64 = 3_600_000;
 
 /// The arguments of `GETLEASE` after the key.
 #[derive(Default)]
-pub(crate) struct Times {
+pub(crate) struct LeaseOptions {
     pub(crate) lease_ms: u64,
     pub(crate) refresh_ms: u64,
     pub(crate) block_ms: u64,
+    /// The ticket of an earlier reply, or any other number for none.
+    pub(crate) ticket: Option<i64>,
+    /// A repeated request with this id gets the lease that it has been granted.
+    pub(crate) request_id: Option<i64>,
 }
 
 const fn row(name: &'static str, arity: i8, flags: u16, summary: &'static str) -> DataCommand {
@@ -41,31 +45,35 @@ const fn row(name: &'static str, arity: i8, flags: u16, summary: &'static str) -
 }
 
 pub(crate) fn refusal() -> RequestError {
-    ErrorKind::FailedPrecondition.error("leases need a primary-replica or local keyspace, such as `shared`, and do not work in transactions and scripts")
+    ErrorKind::FailedPrecondition
+        .error("leases do not work in a multi-master keyspace, or in transactions and scripts")
 }
 
-impl Times {
-    pub(crate) fn of(command: &Invocation<'_>) -> Times {
-        Times::parse(command.arguments.skip(1)).unwrap_or_default()
+impl LeaseOptions {
+    pub(crate) fn of(command: &Invocation<'_>) -> LeaseOptions {
+        LeaseOptions::parse(command.arguments.skip(1)).unwrap_or_default()
     }
 
     #[inline]
-    fn parse(arguments: List<'_>) -> Result<Times, CommandError> {
+    fn parse(arguments: List<'_>) -> Result<LeaseOptions, CommandError> {
         let lease_ms @ 1..=DURATION_MS_MAX = integer(arguments, 1)? else {
             return Err(CommandError::Other("ERR a lease must last 1 to 3600000 ms"));
         };
-        let mut times = Times { lease_ms: lease_ms as u64, ..Times::default() };
+        let mut options = LeaseOptions { lease_ms: lease_ms as u64, ..LeaseOptions::default() };
         for at in (2..arguments.count()).step_by(2) {
-            match (keyword(arguments, at, &["refresh", "block"])?, integer(arguments, at + 1)?) {
-                ("refresh", ms @ 0..) => times.refresh_ms = ms as u64,
+            let names = &["refresh", "block", "ticket", "id"];
+            match (keyword(arguments, at, names)?, integer(arguments, at + 1)?) {
+                ("ticket", ticket) => options.ticket = Some(ticket),
+                ("id", id) => options.request_id = Some(id),
+                ("refresh", ms @ 0..) => options.refresh_ms = ms as u64,
                 ("refresh", _) => {
                     return Err(CommandError::Other("ERR REFRESH must not be negative"));
                 }
-                (_, ms @ 0..=DURATION_MS_MAX) => times.block_ms = ms as u64,
+                (_, ms @ 0..=DURATION_MS_MAX) => options.block_ms = ms as u64,
                 _ => return Err(CommandError::Other("ERR BLOCK must be 0 to 3600000 ms")),
             }
         }
-        Ok(times)
+        Ok(options)
     }
 }
 
@@ -75,12 +83,18 @@ impl<'a> Invocation<'a> {
         self.has(LEASE)
     }
 
+    /// Returns whether a consensus group must execute the command at most once, and in the order of writes.
+    #[inline]
+    pub(crate) fn needs_session(&self) -> bool {
+        self.is_write() || self.is_on_leases() && !self.returns_values()
+    }
+
     #[inline]
     pub fn may_await_fill(&self) -> bool {
         self.has(AWAITS_FILL)
     }
 
-    /// Returns the key of a `GETLEASE` without `REFRESH`.
+    /// Returns the key of a `GETLEASE` without `REFRESH` and `TICKET`.
     #[inline]
     pub fn as_plain_lease(&self) -> Option<&'a [u8]> {
         self.has(PLAIN_LEASE).then(|| self.arguments.get(1))?
@@ -88,8 +102,10 @@ impl<'a> Invocation<'a> {
 }
 
 fn check_get(arguments: List<'_>) -> Result<Properties, CommandError> {
-    Times::parse(arguments)
-        .map(|it| only_if(it.refresh_ms == 0, PLAIN_LEASE) | only_if(it.block_ms != 0, AWAITS_FILL))
+    LeaseOptions::parse(arguments).map(|it| {
+        only_if(it.refresh_ms == 0 && it.ticket.is_none(), PLAIN_LEASE)
+            | only_if(it.block_ms != 0, AWAITS_FILL)
+    })
 }
 
 fn check_set(arguments: List<'_>) -> Result<Properties, CommandError> {

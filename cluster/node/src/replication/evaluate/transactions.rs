@@ -57,6 +57,9 @@ impl Draft<'_> {
         if !effects.missing.is_empty() && !PlantedBug::ColdValueTreatedAsAbsent.is_planted() {
             return self.fetch_or_refuse(effects.missing);
         }
+        if let Some(targets) = &mut self.targets {
+            targets.extend(effects.targets().map(Bytes::copy_from_slice));
+        }
         let keys = effects.keys.iter();
         self.conditions.extend(keys.filter_map(|(key, it)| Some((key.clone(), it.version_read?))));
         self.add_writes(effects.writes());

@@ -163,7 +163,7 @@ impl Router {
         let run = async |attempt: &mut OptimisticAttempt<'_>| {
             attempt.begin(0).await?;
             let reply = read(caller.clone()).await.into_result()?;
-            attempt.validate(keys.iter(), Changes::OfTransactions).await.map(|()| reply)
+            attempt.validate(keys.iter(), Changes::OfTransactions, false).await.map(|()| reply)
         };
         let deadline = caller.deadline(&self.context);
         let first = OptimisticAttempt::first(self, shards, &caller, keys.clone(), deadline);
@@ -217,7 +217,8 @@ impl Router {
         let reads = BTreeSet::from_iter(reads.chain(request.conditions.iter().map(|it| &it.0)));
         stall_at(Probe::Evaluated).await;
         if effects.writes().next().is_none() {
-            attempt.validate(reads.into_iter(), Changes::All).await?;
+            let has_targets = effects.targets().next().is_some();
+            attempt.validate(reads.into_iter(), Changes::All, has_targets).await?;
         } else {
             attempt.observe_reads(reads.iter().copied());
             attempt.commit(reads.into_iter(), &effects).await?;

@@ -95,8 +95,9 @@ impl GroupClient {
             self.batches.credit.update(|credit| credit + 1);
             return None;
         }
-        // A consumer's allowance in a full keyspace must not admit the writes of others.
-        if command.has(CONSUMES) {
+        // A consumer's allowance in a full keyspace must not admit the writes of others, and a batch is a
+        // transaction, in which leases do not work.
+        if command.has(CONSUMES) || command.is_on_leases() {
             return None;
         }
         let size: usize = command.arguments.iter().map(<[u8]>::len).sum();

@@ -11,7 +11,7 @@ use self::Need::{
     SpareNode, Workload,
 };
 use super::super::NamedWorkload::{
-    Bank, CachedBank, Capacity, Commands, Eviction, Gossip, Leases, MultiMaster,
+    Bank, CachedBank, Capacity, Commands, DurableLeases, Eviction, Gossip, Leases, MultiMaster,
     MultiMasterCommands, PaxosCommands, PaxosKeyspaces, PrimaryReplica, PrimaryReplicaCommands,
     PubSub, Queues, Raft, Rebalancer, RedisPort, Splits, Tracking, TypedClients, Zones,
 };
@@ -91,6 +91,7 @@ const SUBJECTS: &[Subject] = &[
     durable(3, "split/", &[Workload(PaxosCommands), Workload(Splits)]),
     durable(3, "chunks/ chunks/sta chunks/large- storage/", &[Workload(Queues), Shards]),
     durable(3, "tracking/ consensus/", &[Workload(Tracking), Shards]),
+    durable(5, "leases/", &[Workload(Leases), Workload(DurableLeases), Shards]),
     durable(5, "eviction/", &[Workload(Eviction)]),
     durable(3, "rebalancer/", &[Workload(PaxosKeyspaces), Shards]),
     cached(3, "primary-replica/ rebalancer/", &[Workload(PrimaryReplica), TYPED, REDIRECT]),

@@ -141,14 +141,17 @@ impl<'a> OptimisticAttempt<'a> {
         Ok(())
     }
 
-    /// Checks that keys are unchanged since they were read. If so, they all had those states at once.
+    /// Checks that keys are unchanged since they were read. If so, they all had those states at once. See
+    /// `Read::ends_leases`.
     pub(super) async fn validate(
         &self,
         keys: impl Iterator<Item = &Bytes>,
         changes: Changes,
+        ends_leases: bool,
     ) -> Result<(), Failure> {
         let before = &self.read_set;
         let checks = self.by_group(keys, |_| 0).into_iter().map(async |(group, read)| {
+            let read = Read { ends_leases, ..read };
             let KeyStates { keys, commit_count, .. } = self.read(group, &read).await?;
             let is_unchanged = |(state, key): (&KeyState, &Bytes)| {
                 let is_quiet = || {

@@ -77,7 +77,7 @@ impl OptimisticAttempt<'_> {
             keys: keys.collect(),
             value_bytes_max: STEP_SIZE_MAX as u64,
             reads_disk: true,
-            reserves: false,
+            ..Read::default()
         };
         let (states, mut chunks) = (self.read(self.read_set.group(from), &read).await?, Vec::new());
         for (link, state) in wanted.into_iter().zip(states.keys) {
