@@ -44,6 +44,19 @@ check_chart() {
     render_manifests --set redis.enabled=true,memory.node=100% | diff --unified --ignore-blank-lines "$MEMORY_MANIFESTS" -
     render "${all[@]}" >"$work/all.yaml"
     check kubernetes-validate kubernetes-validate --quiet --strict --kubernetes-version "$KUBERNETES" "$MANIFESTS" "$work/all.yaml"
+    check_disk_cache "$MANIFESTS" "$work/all.yaml"
+}
+
+# Takes the manifests of the other purposes, which must not turn eviction on.
+check_disk_cache() {
+    render --set purpose=disk-cache >"$work/disk-cache.yaml"
+    if ! grep --quiet "when_full: evict" "$work/disk-cache.yaml" || grep resp_keyspace "$work/disk-cache.yaml"; then
+        echo "purpose=disk-cache must make the keyspace default evict, and leave clients in it" >&2 && return 1
+    elif grep when_full: "$@"; then
+        echo "only purpose=disk-cache may set when_full" >&2 && return 1
+    elif render --set purpose=disk-cache,image.tag=0.3.0 &>/dev/null; then
+        echo "purpose=disk-cache must be refused for a release before 0.4.0" >&2 && return 1
+    fi
 }
 
 # TERRAFORM_PLUGIN_DIR names a directory with the AWS provider, so that nothing is downloaded.

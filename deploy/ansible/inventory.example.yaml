@@ -2,7 +2,7 @@
 evenkeel:
   vars:
     evenkeel_cluster_id: 4711
-    # store or cache.
+    # store, cache or disk-cache.
     evenkeel_purpose: store
     # From `cargo xtask dist`.
     evenkeel_tarball: /path/to/evenkeel-0.4.0-linux-x86_64.tar.gz

@@ -1,5 +1,7 @@
-# What Redis clients use: `store` is the durable keyspace `default`, and `cache` is the distributed
-# in-memory cache `shared`.
+# What Redis clients use; see docs/choosing.md.
+#   store       the durable keyspace `default`, which refuses writes when it is full
+#   cache       the distributed in-memory cache `shared`
+#   disk-cache  `default` as a cache on disk, which deletes its oldest keys before it is full
 purpose: store
 
 # Number of nodes, at most 128. Raising it joins nodes; see docs/deployment/kubernetes.md before you

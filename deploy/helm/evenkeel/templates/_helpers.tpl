@@ -163,14 +163,13 @@ unknown
 {{- if and .Release.IsInstall (hasKey (lookup "v1" "ConfigMap" .Release.Namespace "") "items") }}true{{ end -}}
 {{- end }}
 
-{{/* The `listen.resp_keyspace` for `purpose`. Empty for a store. With --reuse-values, `purpose` may be missing. */}}
-{{- define "evenkeel.purposeKeyspace" -}}
-{{- with get (dict "cache" "shared") (default "store" .Values.purpose) -}}
-  {{- if eq (include "evenkeel.imageFrom040" $) "no" -}}
-    {{- fail (printf "`purpose: %s` needs release 0.4.0 or later" $.Values.purpose) -}}
-  {{- end -}}
-  {{- . -}}
+{{/* The `purpose`, if the image supports it. With --reuse-values, the value may be missing. */}}
+{{- define "evenkeel.purpose" -}}
+{{- $purpose := default "store" .Values.purpose -}}
+{{- if and (ne $purpose "store") (eq (include "evenkeel.imageFrom040" .) "no") -}}
+  {{- fail (printf "`purpose: %s` needs release 0.4.0 or later" $purpose) -}}
 {{- end -}}
+{{- $purpose -}}
 {{- end }}
 
 {{/* The `node.memory_max` that the chart sets. Empty for separate budgets, and if `config` has the key. */}}
@@ -188,7 +187,7 @@ unknown
   {{- $budgets := without (values $memory | compact) "auto" -}}
   {{- if $running -}}
     {{- dig "metadata" "annotations" "evenkeel/memory-max" "" $running -}}
-  {{- else if include "evenkeel.purposeKeyspace" . -}}
+  {{- else if ne (include "evenkeel.purpose" .) "store" -}}
     100%
   {{- else if and (eq $isSupported "yes") (not $budgets) (include "evenkeel.isInstallation" .) -}}
     100%
@@ -227,6 +226,7 @@ unknown
 {{- $size := .Values.persistence.size }}
 {{- $sizeMib := mul (regexFind "^[0-9]+" $size | atoi) (ternary 1048576 1024 (hasSuffix "Ti" $size)) }}
 {{- $any := ternary "0.0.0.0" "[::]" (not .Values.ipv6) }}
+{{- $purpose := include "evenkeel.purpose" . }}
 {{- $budgets := dict }}
 {{- if not (or (include "evenkeel.memoryLimit" .) ((.Values.config).node).memory_max) }}
 {{- $budgets = dict "default" "35%" "cache" "5%" "clients" "10%" }}
@@ -236,12 +236,19 @@ unknown
 {{- $_ := set $budgets $key $budget }}
 {{- end }}
 {{- end }}
+{{- $keyspaces := dict }}
+{{- range $keyspace, $budget := pick $budgets "default" "cache" }}
+{{- $_ := set $keyspaces $keyspace (dict "memory_max" (toString $budget)) }}
+{{- end }}
+{{- if eq $purpose "disk-cache" }}
+{{- $keyspaces = merge $keyspaces (dict "default" (dict "when_full" "evict")) }}
+{{- end }}
 node:
   dir: /var/lib/evenkeel/data
 listen:
   resp: "{{ $any }}:7001"
-  {{- with include "evenkeel.purposeKeyspace" . }}
-  resp_keyspace: {{ . }}
+  {{- if eq $purpose "cache" }}
+  resp_keyspace: shared
   {{- end }}
   {{- if include "evenkeel.opensRedis" . }}
   redis: "{{ $any }}:6379"
@@ -265,12 +272,8 @@ cluster:
       peer: {{ $name }}-{{ . }}.{{ include "evenkeel.domain" $ }}:17001
       client: {{ $name }}-{{ . }}.{{ include "evenkeel.domain" $ }}:7001
     {{- end }}
-{{- with pick $budgets "default" "cache" }}
-keyspaces:
-  {{- range $keyspace, $budget := . }}
-  {{ $keyspace }}:
-    memory_max: {{ quote $budget }}
-  {{- end }}
+{{- with $keyspaces }}
+keyspaces: {{ toJson . }}
 {{- end }}
 {{- with $budgets.clients }}
 limits:

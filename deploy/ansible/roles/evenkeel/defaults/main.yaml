@@ -1,8 +1,10 @@
 ---
 # Required: evenkeel_cluster_id, evenkeel_tarball and evenkeel_secrets_dir; see the example inventory.
 
-# What Redis clients use: `store` is the durable keyspace `default`, and `cache` is the distributed
-# in-memory cache `shared`.
+# What Redis clients use; see docs/choosing.md.
+#   store       the durable keyspace `default`, which refuses writes when it is full
+#   cache       the distributed in-memory cache `shared`
+#   disk-cache  `default` as a cache on disk, which deletes its oldest keys before it is full
 evenkeel_purpose: store
 
 # The inventory group of the cluster. The node names are its host names.

@@ -29,4 +29,4 @@ evenkeel_current_configs: >-
      | map(attribute="evenkeel_current_config.stdout") | list }}
 evenkeel_is_new: "{{ evenkeel_current_configs | reject | list | length == groups[evenkeel_group] | length }}"
 # The keyspace of Redis clients for each evenkeel_purpose.
-evenkeel_purpose_keyspaces: { store: default, cache: shared }
+evenkeel_purpose_keyspaces: { store: default, cache: shared, disk-cache: default }
