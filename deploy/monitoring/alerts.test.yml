@@ -329,10 +329,114 @@ tests:
               summary: Live data fills more than 80 % of the log of a.
               runbook_url: docs/operations/runbook.md#evenkeeldisknearlyfull
 
+  - name: EvenkeelDiskNearlyFull is quiet while a cache on disk makes room
+    interval: 1m
+    input_series:
+      # The cache shares the log with a store. The refusals are old.
+      - {series: 'evenkeel_log_live_bytes{job="evenkeel", instance="a"}', values: 90x60}
+      - {series: 'evenkeel_log_size_bytes{job="evenkeel", instance="a"}', values: 100x60}
+      - {series: 'evenkeel_log_free_bytes{job="evenkeel", instance="a"}', values: 0x60}
+      - {series: 'evenkeel_disk_full_refusals_total{job="evenkeel", instance="a"}', values: 7x60}
+      - {series: 'evenkeel_keyspace_info{job="evenkeel", instance="a", keyspace="default", eviction="lru"}', values: 1x60}
+      - {series: 'evenkeel_keyspace_evicts_when_full{job="evenkeel", instance="a", keyspace="default"}', values: 0x60}
+      - {series: 'evenkeel_keyspace_keys{job="evenkeel", instance="a", keyspace="default"}', values: 9x60}
+      - {series: 'evenkeel_keyspace_info{job="evenkeel", instance="a", keyspace="pages", eviction="s3-fifo"}', values: 1x60}
+      - {series: 'evenkeel_keyspace_evicts_when_full{job="evenkeel", instance="a", keyspace="pages"}', values: 1x60}
+      - {series: 'evenkeel_keyspace_keys{job="evenkeel", instance="a", keyspace="pages"}', values: 9x60}
+      - {series: 'evenkeel_keyspace_expiring_keys{job="evenkeel", instance="a", keyspace="pages"}', values: 0x60}
+      # The cache evicts only keys with a TTL, and has some.
+      - {series: 'evenkeel_log_live_bytes{job="evenkeel", instance="b"}', values: 90x60}
+      - {series: 'evenkeel_log_size_bytes{job="evenkeel", instance="b"}', values: 100x60}
+      - {series: 'evenkeel_log_free_bytes{job="evenkeel", instance="b"}', values: 0x60}
+      - {series: 'evenkeel_keyspace_info{job="evenkeel", instance="b", keyspace="default", eviction="volatile-lru"}', values: 1x60}
+      - {series: 'evenkeel_keyspace_evicts_when_full{job="evenkeel", instance="b", keyspace="default"}', values: 1x60}
+      - {series: 'evenkeel_keyspace_keys{job="evenkeel", instance="b", keyspace="default"}', values: 9x60}
+      - {series: 'evenkeel_keyspace_expiring_keys{job="evenkeel", instance="b", keyspace="default"}', values: 5x60}
+    alert_rule_test:
+      - {alertname: EvenkeelDiskNearlyFull, eval_time: 30m, exp_alerts: []}
+
+  - name: EvenkeelDiskNearlyFull fires if a cache on disk cannot make room
+    interval: 1m
+    input_series:
+      # The cache is empty, and a store holds the space.
+      - {series: 'evenkeel_log_live_bytes{job="evenkeel", instance="a"}', values: 85x60}
+      - {series: 'evenkeel_log_size_bytes{job="evenkeel", instance="a"}', values: 100x60}
+      - {series: 'evenkeel_log_free_bytes{job="evenkeel", instance="a"}', values: 0x60}
+      - {series: 'evenkeel_keyspace_info{job="evenkeel", instance="a", keyspace="default", eviction="lru"}', values: 1x60}
+      - {series: 'evenkeel_keyspace_evicts_when_full{job="evenkeel", instance="a", keyspace="default"}', values: 0x60}
+      - {series: 'evenkeel_keyspace_keys{job="evenkeel", instance="a", keyspace="default"}', values: 9x60}
+      - {series: 'evenkeel_keyspace_info{job="evenkeel", instance="a", keyspace="pages", eviction="lru"}', values: 1x60}
+      - {series: 'evenkeel_keyspace_evicts_when_full{job="evenkeel", instance="a", keyspace="pages"}', values: 1x60}
+      - {series: 'evenkeel_keyspace_keys{job="evenkeel", instance="a", keyspace="pages"}', values: 0x60}
+      # The cache has keys, but other data holds most of the space.
+      - {series: 'evenkeel_log_live_bytes{job="evenkeel", instance="b"}', values: 96x60}
+      - {series: 'evenkeel_log_size_bytes{job="evenkeel", instance="b"}', values: 100x60}
+      - {series: 'evenkeel_log_free_bytes{job="evenkeel", instance="b"}', values: 0x60}
+      - {series: 'evenkeel_keyspace_info{job="evenkeel", instance="b", keyspace="pages", eviction="lru"}', values: 1x60}
+      - {series: 'evenkeel_keyspace_evicts_when_full{job="evenkeel", instance="b", keyspace="pages"}', values: 1x60}
+      - {series: 'evenkeel_keyspace_keys{job="evenkeel", instance="b", keyspace="pages"}', values: 9x60}
+      # The policy deletes no key.
+      - {series: 'evenkeel_log_live_bytes{job="evenkeel", instance="c"}', values: 85x60}
+      - {series: 'evenkeel_log_size_bytes{job="evenkeel", instance="c"}', values: 100x60}
+      - {series: 'evenkeel_log_free_bytes{job="evenkeel", instance="c"}', values: 0x60}
+      - {series: 'evenkeel_keyspace_info{job="evenkeel", instance="c", keyspace="default", eviction="none"}', values: 1x60}
+      - {series: 'evenkeel_keyspace_evicts_when_full{job="evenkeel", instance="c", keyspace="default"}', values: 1x60}
+      - {series: 'evenkeel_keyspace_keys{job="evenkeel", instance="c", keyspace="default"}', values: 9x60}
+      - {series: 'evenkeel_keyspace_expiring_keys{job="evenkeel", instance="c", keyspace="default"}', values: 9x60}
+      # The policy deletes only keys with a TTL, and there are none.
+      - {series: 'evenkeel_log_live_bytes{job="evenkeel", instance="d"}', values: 85x60}
+      - {series: 'evenkeel_log_size_bytes{job="evenkeel", instance="d"}', values: 100x60}
+      - {series: 'evenkeel_log_free_bytes{job="evenkeel", instance="d"}', values: 0x60}
+      - {series: 'evenkeel_keyspace_info{job="evenkeel", instance="d", keyspace="default", eviction="volatile-ttl"}', values: 1x60}
+      - {series: 'evenkeel_keyspace_evicts_when_full{job="evenkeel", instance="d", keyspace="default"}', values: 1x60}
+      - {series: 'evenkeel_keyspace_keys{job="evenkeel", instance="d", keyspace="default"}', values: 9x60}
+      - {series: 'evenkeel_keyspace_expiring_keys{job="evenkeel", instance="d", keyspace="default"}', values: 0x60}
+      # Writes are refused.
+      - {series: 'evenkeel_log_live_bytes{job="evenkeel", instance="e"}', values: 85x60}
+      - {series: 'evenkeel_log_size_bytes{job="evenkeel", instance="e"}', values: 100x60}
+      - {series: 'evenkeel_log_free_bytes{job="evenkeel", instance="e"}', values: 0x60}
+      - {series: 'evenkeel_disk_full_refusals_total{job="evenkeel", instance="e"}', values: 0+1x60}
+      - {series: 'evenkeel_keyspace_info{job="evenkeel", instance="e", keyspace="default", eviction="lru"}', values: 1x60}
+      - {series: 'evenkeel_keyspace_evicts_when_full{job="evenkeel", instance="e", keyspace="default"}', values: 1x60}
+      - {series: 'evenkeel_keyspace_keys{job="evenkeel", instance="e", keyspace="default"}', values: 9x60}
+      # A working cache on another node changes nothing.
+      - {series: 'evenkeel_log_live_bytes{job="evenkeel", instance="f"}', values: 85x60}
+      - {series: 'evenkeel_log_size_bytes{job="evenkeel", instance="f"}', values: 100x60}
+      - {series: 'evenkeel_log_free_bytes{job="evenkeel", instance="f"}', values: 0x60}
+      - {series: 'evenkeel_keyspace_info{job="evenkeel", instance="f", keyspace="default", eviction="lru"}', values: 1x60}
+      - {series: 'evenkeel_keyspace_evicts_when_full{job="evenkeel", instance="f", keyspace="default"}', values: 1x60}
+      - {series: 'evenkeel_keyspace_keys{job="evenkeel", instance="f", keyspace="default"}', values: 9x60}
+    alert_rule_test:
+      - alertname: EvenkeelDiskNearlyFull
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: evenkeel, instance: a}
+            exp_annotations:
+              summary: Live data fills more than 80 % of the log of a.
+              runbook_url: docs/operations/runbook.md#evenkeeldisknearlyfull
+          - exp_labels: {severity: warning, job: evenkeel, instance: b}
+            exp_annotations:
+              summary: Live data fills more than 80 % of the log of b.
+              runbook_url: docs/operations/runbook.md#evenkeeldisknearlyfull
+          - exp_labels: {severity: warning, job: evenkeel, instance: c}
+            exp_annotations:
+              summary: Live data fills more than 80 % of the log of c.
+              runbook_url: docs/operations/runbook.md#evenkeeldisknearlyfull
+          - exp_labels: {severity: warning, job: evenkeel, instance: d}
+            exp_annotations:
+              summary: Live data fills more than 80 % of the log of d.
+              runbook_url: docs/operations/runbook.md#evenkeeldisknearlyfull
+          - exp_labels: {severity: warning, job: evenkeel, instance: e}
+            exp_annotations:
+              summary: Live data fills more than 80 % of the log of e.
+              runbook_url: docs/operations/runbook.md#evenkeeldisknearlyfull
+
   - name: EvenkeelDiskFull
     interval: 1m
     input_series:
       - {series: 'evenkeel_conditions{job="evenkeel", instance="a", kind="disk_full"}', values: 1x60}
+      # Refused writes are critical in a cache on disk too.
+      - {series: 'evenkeel_keyspace_evicts_when_full{job="evenkeel", instance="a", keyspace="default"}', values: 1x60}
       - {series: 'evenkeel_conditions{job="evenkeel", instance="b", kind="disk_full"}', values: 0x60}
       - {series: 'evenkeel_conditions{job="evenkeel", instance="b", kind="peer_down"}', values: 1x60}
     alert_rule_test:

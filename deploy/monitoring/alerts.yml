@@ -136,13 +136,26 @@ groups:
 
   - name: evenkeel-storage
     rules:
+      # A cache on disk fills three quarters of the space that other data leaves. While it has keys
+      # to evict, live data therefore passes 95 % only if the other data alone passes 80 %.
       - alert: EvenkeelDiskNearlyFull
-        expr: evenkeel_log_live_bytes / (evenkeel_log_size_bytes + evenkeel_log_free_bytes) > 0.8
+        expr: |-
+          evenkeel_log_live_bytes / (evenkeel_log_size_bytes + evenkeel_log_free_bytes) > 0.95
+          or evenkeel_log_live_bytes / (evenkeel_log_size_bytes + evenkeel_log_free_bytes) > 0.8
+          unless on (job, instance) (
+            evenkeel_keyspace_evicts_when_full == 1
+            and on (job, instance, keyspace) (
+              evenkeel_keyspace_keys > 0 and on (job, instance, keyspace) evenkeel_keyspace_info{eviction!~"none|volatile-.*"}
+              or evenkeel_keyspace_expiring_keys > 0 and on (job, instance, keyspace) evenkeel_keyspace_info{eviction=~"volatile-.*"}
+            )
+            unless on (job, instance) increase(evenkeel_disk_full_refusals_total[10m]) > 0
+          )
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: "Live data fills more than 80 % of the log of {{ $labels.instance }}."
           runbook_url: docs/operations/runbook.md#evenkeeldisknearlyfull
+      # A node does not report this condition while eviction can make room.
       - alert: EvenkeelDiskFull
         expr: evenkeel_conditions{kind="disk_full"} > 0
         for: 1m
