@@ -107,6 +107,7 @@
  * @property {number} shards
  * @property {number} memory_max_bytes
  * @property {string} eviction
+ * @property {"refuse" | "evict" | null} [when_full] Only in a Paxos or Raft keyspace.
  * @property {number} default_ttl_ms
  * @property {number} ttl_jitter_percent
  * @property {boolean} ordered
@@ -118,6 +119,10 @@
  * @property {string | null} [consistency]
  * @property {number} node_keys
  * @property {number} node_memory_bytes
+ * @property {number} node_hits
+ * @property {number} node_misses
+ * @property {number} node_evicted_keys
+ * @property {number | null} [eviction_age_ms]
  */
 
 /**

@@ -17,12 +17,10 @@ const MODES = {
 };
 const EVICTION_HINT =
   "What leaves memory when it is full. In a cache, volatile-* spares the keys without a TTL.";
+const WHEN_FULL_HINT = "Refuse writes, or evict the oldest keys, which makes it a cache on disk.";
 const EVICTING = ["s3-fifo", "lru", "lfu", "fifo", "auto"];
-const EVICTION_POLICIES = [
-  ...EVICTING,
-  "none",
-  ...[...EVICTING, "ttl"].map((policy) => `volatile-${policy}`),
-];
+const VOLATILE_POLICIES = [...EVICTING, "ttl"].map((policy) => `volatile-${policy}`);
+const IN_MEMORY = ["primary-replica", "local"];
 const SHARDED = ["paxos", "raft", "primary-replica", "multi-master"];
 const HASH_PARTITIONERS = ["slots", "ring"];
 
@@ -36,12 +34,21 @@ const HASH_PARTITIONERS = ["slots", "ring"];
  * @property {boolean} [isFixed] Whether it can be set only at creation.
  */
 
+/**
+ * @typedef {object} EvictionFields
+ * @property {Setting[]} settings
+ * @property {HTMLElement} warning Has content while `when_full` is `evict`.
+ * @property {(replication: string) => void} setMode Offers the policies of this mode.
+ */
+
 export async function createKeyspace() {
   const name = input({ required: true, maxlength: 64, pattern: "[A-Za-z][A-Za-z0-9_\\-]*" });
   const partitioner = select(HASH_PARTITIONERS);
   const rangeOption = h("option", { value: "range" }, "range");
-  const [all, grid, group] = [settings(partitioner), h("div", { class: "field-grid" }), uniqueId()];
   let replication = "paxos";
+  const eviction = evictionFields(replication);
+  const all = settings(partitioner, eviction);
+  const [grid, group] = [h("div", { class: "field-grid" }), uniqueId()];
   const current = () => all.filter((it) => applies(it, replication, partitioner.value));
   const showSettings = () => {
     if (!usesConsensus(replication)) rangeOption.remove();
@@ -59,6 +66,7 @@ export async function createKeyspace() {
     const radio = h("input", { type: "radio", name: group, checked: mode === replication });
     radio.onchange = () => {
       replication = mode;
+      eviction.setMode(mode);
       showSettings();
     };
     return h("label", {}, radio, h("strong", {}, mode), h("span", { class: "hint" }, text));
@@ -68,6 +76,7 @@ export async function createKeyspace() {
     field("Name", name, "Up to 64 letters, digits, - and _, starting with a letter."),
     h("fieldset", { class: "choices" }, h("legend", {}, "Replication"), options),
     grid,
+    eviction.warning,
   ];
   const submit = () =>
     request("POST", "/keyspaces", {
@@ -89,7 +98,8 @@ export async function createKeyspace() {
 /** @param {Keyspace} keyspace */
 export async function alterKeyspace(keyspace) {
   const { name, replication, partitioner } = keyspace;
-  const shown = settings(select([]), keyspace)
+  const eviction = evictionFields(replication, keyspace);
+  const shown = settings(select([]), eviction, keyspace)
     .filter((it) => !it.isFixed && applies(it, replication, partitioner ?? ""))
     .filter((it) => !(keyspace.built_in && it.name === "replicas"));
   const content = [
@@ -105,6 +115,7 @@ export async function alterKeyspace(keyspace) {
       { class: "field-grid" },
       shown.map((setting) => setting.element),
     ),
+    eviction.warning,
   ];
   const submit = async () => {
     /** @type {Record<string, unknown>} */
@@ -163,10 +174,11 @@ function valuesOf(shown) {
 
 /**
  * @param {HTMLSelectElement} partitioner
+ * @param {EvictionFields} eviction
  * @param {Keyspace} [keyspace] Supplies the initial values.
  * @returns {Setting[]}
  */
-function settings(partitioner, keyspace) {
+function settings(partitioner, eviction, keyspace) {
   const { number, choice } = builders(keyspace);
   const budget = keyspace && !keyspace.memory_auto ? keyspace.memory_max_bytes : null;
   const memory = quantity("the memory budget", SIZE_UNITS, budget, "MiB");
@@ -203,7 +215,7 @@ function settings(partitioner, keyspace) {
       read: () => ttl.read() ?? 0,
     },
     jitterSetting(keyspace),
-    choice("eviction", "Eviction policy", EVICTION_POLICIES, EVICTION_HINT),
+    ...eviction.settings,
     orderSetting(),
     {
       ...choice(
@@ -234,6 +246,85 @@ function settings(partitioner, keyspace) {
       isFixed: true,
     },
   ];
+}
+
+/**
+ * Returns `when_full` and the eviction policy, whose choices depend on it and on the mode.
+ * @param {string} replication
+ * @param {Keyspace} [keyspace] Supplies the initial values.
+ * @returns {EvictionFields}
+ */
+function evictionFields(replication, keyspace) {
+  const whenFull = select(["refuse", "evict"], keyspace?.when_full);
+  const policy = select([]);
+  const warning = h("div", { role: "alert" });
+  let mode = replication;
+  // The chosen policy returns when it applies again.
+  let chosen = keyspace?.eviction;
+  const update = () => {
+    const isDiskCache = usesConsensus(mode) && whenFull.value === "evict";
+    const deletesKeys = isDiskCache || IN_MEMORY.includes(mode);
+    const policies = [...EVICTING, "none", ...(deletesKeys ? VOLATILE_POLICIES : [])];
+    // The configuration can give `default` a volatile policy although it does not evict.
+    if (keyspace?.when_full === whenFull.value && !policies.includes(keyspace.eviction)) {
+      policies.push(keyspace.eviction);
+    }
+    replace(
+      policy,
+      policies.map((value) => h("option", { value }, value)),
+    );
+    policy.value = policies.find((value) => value === chosen) ?? policies[0];
+    replace(warning, isDiskCache && evictionNotice(policy.value));
+  };
+  const showChoice = () => {
+    update();
+    warning.scrollIntoView({ block: "nearest" });
+  };
+  whenFull.onchange = showChoice;
+  policy.onchange = () => {
+    chosen = policy.value;
+    showChoice();
+  };
+  update();
+  return {
+    settings: [
+      {
+        name: "when_full",
+        element: field("When full", whenFull, WHEN_FULL_HINT),
+        read: () => whenFull.value,
+        modes: ["paxos", "raft"],
+      },
+      {
+        name: "eviction",
+        element: field("Eviction policy", policy, EVICTION_HINT),
+        read: () => policy.value,
+      },
+    ],
+    warning,
+    setMode: (next) => {
+      mode = next;
+      update();
+    },
+  };
+}
+
+/**
+ * Says which keys a cache on disk deletes.
+ * @param {string} policy
+ */
+function evictionNotice(policy) {
+  if (policy === "none") {
+    return notice("info", "With the policy none, it deletes no key and refuses writes when full.");
+  }
+  const victims = VOLATILE_POLICIES.includes(policy)
+    ? "keys that have a TTL, before they expire"
+    : "its oldest keys that are not in use, with or without a TTL";
+  return notice(
+    "warn",
+    h("strong", {}, "This keyspace will delete keys. "),
+    `Once a replica's disk or memory is about three quarters full, it deletes ${victims}. `,
+    "Use evict only for data that you can load again.",
+  );
 }
 
 /**

@@ -8,6 +8,7 @@ import { table } from "../components/table.js";
 import {
   badge,
   button,
+  card,
   createButton,
   empty,
   pageHeader,
@@ -15,8 +16,8 @@ import {
   usage,
 } from "../components/widgets.js";
 import { request } from "../lib/api.js";
-import { h } from "../lib/dom.js";
-import { NONE, duration, integer, size } from "../lib/format.js";
+import { h, patch } from "../lib/dom.js";
+import { NONE, duration, integer, percent, size } from "../lib/format.js";
 import { link } from "../lib/route.js";
 import { allows, allowsBrowsing } from "../lib/session.js";
 import { rangesPage } from "./ranges.js";
@@ -37,11 +38,16 @@ export function keyspacesPage(signal, route) {
     region.redraw();
   });
   toggle.hidden = true;
+  const cacheSection = h("div", { hidden: true });
   /** @type {Region} */
   const region = live(signal, load, (/** @type {{keyspaces: Keyspace[]}} */ { keyspaces }) => {
     const used = keyspaces.filter((keyspace) => !keyspace.redis_database || keyspace.node_keys > 0);
     toggle.hidden = used.length === keyspaces.length || used.length === 0;
-    return keyspaceTable(showsAll || toggle.hidden ? keyspaces : used, region.refresh);
+    const shown = showsAll || toggle.hidden ? keyspaces : used;
+    const caches = shown.filter((keyspace) => keyspace.when_full === "evict");
+    cacheSection.hidden = caches.length === 0;
+    patch(cacheSection, caches.length > 0 && cacheCard(caches));
+    return keyspaceTable(shown, region.refresh);
   });
   const header = pageHeader(
     "Keyspaces",
@@ -49,9 +55,8 @@ export function keyspacesPage(signal, route) {
     toggle,
     allows("admin") && createButton("Create keyspace", () => createKeyspace().then(region.refresh)),
   );
-  return {
-    element: h("div", { class: "page" }, header, h("div", { class: "card" }, region.element)),
-  };
+  const list = h("div", { class: "card" }, region.element);
+  return { element: h("div", { class: "page" }, header, list, cacheSection) };
 }
 
 /**
@@ -100,6 +105,28 @@ function keyspaceTable(keyspaces, refresh) {
   );
 }
 
+/** @param {Keyspace[]} caches The keyspaces that evict when they are full. */
+function cacheCard(caches) {
+  const hitRatio = (/** @type {Keyspace} */ { node_hits: hits, node_misses: misses }) =>
+    hits + misses === 0 ? NONE : percent(hits / (hits + misses));
+  const age = (/** @type {Keyspace} */ { eviction_age_ms: ms }) =>
+    typeof ms === "number" ? duration(ms) : NONE;
+  const figures = table(
+    caches,
+    [
+      { title: "Name", cell: (it) => h("strong", {}, it.name) },
+      { title: "Hit ratio", kind: "number", cell: hitRatio },
+      { title: "Evicted keys", kind: "number", cell: (it) => integer(it.node_evicted_keys) },
+      { title: "Eviction age", kind: "number", cell: age },
+    ],
+    ({ name }) => ({ key: name }),
+  );
+  const explanation =
+    "The figures are those of this node since its start. The eviction age is how long the cache " +
+    "had kept the keys that it evicted last. It is normal for a cache to use all of its disk space.";
+  return card("Caches on disk", null, figures, h("footer", { class: "hint" }, explanation));
+}
+
 /** @param {Keyspace} keyspace */
 function nameCell({ name, number, redis_database: isDatabase }) {
   const title = allowsBrowsing(name)
@@ -110,8 +137,9 @@ function nameCell({ name, number, redis_database: isDatabase }) {
 }
 
 /** @param {Keyspace} keyspace */
-function replicationCell({ replication, acks, conflicts, consistency }) {
-  const options = [acks && `${acks} acks`, conflicts, consistency].filter(Boolean).join(", ");
+function replicationCell({ replication, when_full: whenFull, acks, conflicts, consistency }) {
+  const kind = whenFull === "evict" && "cache on disk";
+  const options = [kind, acks && `${acks} acks`, conflicts, consistency].filter(Boolean).join(", ");
   return [badge("plain", replication), h("div", { class: "muted detail" }, options)];
 }
 
