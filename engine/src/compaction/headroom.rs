@@ -41,12 +41,18 @@ impl Headroom {
             return Headroom { to_move: headroom, to_put: headroom };
         }
         let segment = engine.segment_size();
-        let to_move = headroom.saturating_sub(checkpoint_size(store, reserved, segment));
-        let live = store.live_total();
+        // One pass, because this runs for every write.
+        let (mut live, mut change_bytes, mut bucket_bytes_max) = (Live::default(), 0, 0);
+        store.for_each_store(&mut |store| {
+            live.add(store.live_total());
+            change_bytes += store.change_bytes();
+            bucket_bytes_max = store.bucket_bytes_max().max(bucket_bytes_max);
+        });
+        let to_move = headroom.saturating_sub(checkpoint_size_for(change_bytes, reserved, segment));
         // Space granted beyond the limit is only for compaction.
         let kept = engine.granted_space()
             + taken_by_pages(index_of_a_segment(live, segment), segment)
-            + taken_by_pages(store.bucket_bytes_max(), segment)
+            + taken_by_pages(bucket_bytes_max, segment)
             // A segment is worth compacting only after a good part of its keys is deleted.
             + index_of(live) / DELETED_PARTS;
         Headroom { to_move, to_put: to_move.saturating_sub(kept) }
@@ -83,9 +89,13 @@ impl WriteReserve {
 /// Returns an upper bound on the size of the next checkpoint, in bytes. See `Headroom::of` for
 /// `reserved`.
 pub fn checkpoint_size(store: &dyn StoreSet, reserved: u64, segment_size: u64) -> u64 {
+    checkpoint_size_for(store.change_bytes(), reserved, segment_size)
+}
+
+fn checkpoint_size_for(change_bytes: u64, reserved: u64, segment_size: u64) -> u64 {
     // An entry that does not fit into a segment starts the next one, so any two consecutive
     // segments are more than half full on average.
-    2 * reserved + taken_by_pages(store.change_bytes(), segment_size)
+    2 * reserved + taken_by_pages(change_bytes, segment_size)
 }
 
 /// Returns the size of the index entries for `live`, in bytes. It is capped by the live bytes,

@@ -536,7 +536,7 @@ impl Live {
         Live { bytes: u64::from(page.size), index_bytes: 0, count: 1 }
     }
 
-    pub(super) fn add(&mut self, other: Live) {
+    pub(crate) fn add(&mut self, other: Live) {
         self.bytes += other.bytes;
         self.index_bytes += other.index_bytes;
         self.count += other.count;

@@ -102,6 +102,13 @@ impl<K: Ord + Copy, V> CellMap<K, V> {
         self.keys().filter_map(|key| self.get(key))
     }
 
+    /// Like `values`, but faster. The map must not change meanwhile.
+    pub(crate) fn for_each_value(&self, mut visit: impl FnMut(&V)) {
+        for index in self.indexes.borrow().values() {
+            self.cell(*index).borrow().iter().for_each(&mut visit);
+        }
+    }
+
     fn cell(&self, index: usize) -> &RefCell<Option<V>> {
         let cells =
             self.cells.get_or_init(|| (0..self.capacity).map(|_| OnceCell::new()).collect());

@@ -97,7 +97,7 @@ impl Stores {
 impl StoreSet for Stores {
     fn for_each_store(&self, visit: &mut dyn FnMut(&Store)) {
         visit(&self.default.borrow());
-        self.others.values().for_each(|store| visit(&store));
+        self.others.for_each_value(visit);
     }
 }
 
