@@ -9,9 +9,11 @@ from common import ROOT, needs_helm, render_with_api, run, write
 
 
 def settings(text):
-    """Returns the memory settings of a configuration file, under the names of the chart's values."""
+    """Returns `when_full` and the memory settings of a configuration file, under the names of the chart's values."""
     config = yaml.safe_load(text)
-    found = {name: it["memory_max"] for name, it in config.get("keyspaces", {}).items()}
+    keyspaces = config.get("keyspaces", {})
+    found = {name: it["memory_max"] for name, it in keyspaces.items() if "memory_max" in it}
+    found.update(when_full=keyspaces.get("default", {}).get("when_full"))
     found.update(node=config["node"].get("memory_max"), clients=config.get("limits", {}).get("client_memory_max"))
     return {name: value for name, value in found.items() if value}
 
@@ -45,6 +47,7 @@ def test_helm_sets_the_limit_at_installation_and_keeps_the_settings(api_server, 
     separate, limit = {"default": "35%", "cache": "5%", "clients": "10%"}, {"variable": "100%"}
     assert render("image.tag=latest")[1] == separate
     assert render("image.tag=latest,purpose=cache")[1] == limit
+    assert render("image.tag=latest,purpose=disk-cache")[1] == {**limit, "when_full": "evict"}
     assert render("memory.default=1Gi")[1] == {**separate, "default": "1Gi"}
     assert render("config.node.memory_max=1Gi")[1] == {"node": "1Gi"}
     api_server[running], installed = render()
@@ -53,6 +56,7 @@ def test_helm_sets_the_limit_at_installation_and_keeps_the_settings(api_server, 
     # What --reuse-values takes from an older chart.
     reused = "purpose=null,memory.node=null,memory.default=35%,memory.cache=5%,memory.clients=10%"
     assert upgrade("image.tag=0.3.0") == upgrade(reused) == upgrade() == upgrade("purpose=cache") == separate
+    assert upgrade("purpose=disk-cache") == {**separate, "when_full": "evict"}
     assert upgrade("memory.node=90%") == upgrade() == {"variable": "90%"}
     assert upgrade("memory.node=none") == separate
 
@@ -61,12 +65,16 @@ def test_the_role_sets_the_limit_of_a_new_cluster_and_keeps_the_settings(tmp_pat
     """Runs only the tasks that decide, and the template. Each case is one host."""
     limited, unlimited, separate = "node: {memory_max: 70%}", "node: {}", {"default": "50%"}
     older = {"evenkeel_default_config": {"rc": 0, "stdout": unlimited}}
+    disk_cache = {"evenkeel_purpose": "disk-cache"}
     # The cluster, the current configuration, the variables, and the settings or the error.
     cases = {
         "new": ("a", "", {}, {"node": "80%"}),
         "budget": ("a", "", {"evenkeel_memory_max": "1 GiB"}, {"default": "1 GiB"}),
         "disk": ("a", "", {"evenkeel_purpose": "disk"}, "Set evenkeel_purpose to store or cache"),
         "older-cache": ("a", "", {**older, "evenkeel_purpose": "cache"}, "With a release before 0.4.0"),
+        "disk-cache": ("a", "", disk_cache, {"node": "80%", "when_full": "evict"}),
+        "older-disk-cache": ("a", "", {**older, **disk_cache}, "With a release before 0.4.0"),
+        "separate-disk-cache": ("b", unlimited, disk_cache, {**separate, "when_full": "evict"}),
         "separate": ("b", unlimited, {}, separate),
         "joins-separate": ("b", "", {}, separate),
         "changes": ("b", unlimited, {"evenkeel_node_memory_max": "2 GiB"}, {"node": "2 GiB"}),

@@ -20,7 +20,7 @@ const INDEX_BYTES_PER_KEY: u64 = 10;
 pub struct EvictedKeys {
     /// Their number.
     pub count: u64,
-    /// The time since their last write, in milliseconds, for the latest ones of which it is known.
+    /// The time from their last write to their eviction, in milliseconds, for the latest ones of which it is known.
     pub age_ms: Option<u64>,
 }
 

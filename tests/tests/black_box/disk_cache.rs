@@ -59,6 +59,8 @@ fn a_database_of_the_redis_port_keeps_its_newest_and_its_read_keys() {
     let table = status.split("cache on disk").nth(1).expect("status has the table");
     assert!(table.lines().any(|row| row.starts_with("default-3") && row.contains('%')), "{status}");
     assert!(!words(client.ask("INFO stats")).contains("evicted_keys:0"));
+    let metrics = crate::http::get(cluster.http_port_of(1), "/metrics").text();
+    assert!(metrics.contains("evenkeel_keyspace_eviction_age_seconds{keyspace=\"default-3\"}"));
 }
 
 #[test]

@@ -103,7 +103,7 @@ struct KeyspaceUsage {
     hits: u64,
     misses: u64,
     evicted_keys: u64,
-    /// In a cache on disk, the time since the latest evicted keys were written.
+    /// In a cache on disk, how long before their eviction the latest evicted keys were written.
     eviction_age_ms: Option<u64>,
 }
 

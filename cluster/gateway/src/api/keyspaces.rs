@@ -66,7 +66,7 @@ pub(crate) struct Keyspace {
     pub(crate) node_misses: u64,
     /// The keys that its copies have lost to eviction, since its start.
     pub(crate) node_evicted_keys: u64,
-    /// With `when_full` `evict`, the time since the latest evicted keys were written.
+    /// With `when_full` `evict`, how long before their eviction the latest evicted keys were written.
     pub(crate) eviction_age_ms: Option<u64>,
 }
 

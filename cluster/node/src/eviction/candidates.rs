@@ -187,8 +187,11 @@ impl<'a> Candidates<'a> {
         self.barren.retain(|segment| engine.has_segment(*segment));
         let mut segments = BTreeSet::new();
         for id in stores.ids() {
-            if self.caches.contains_key(&id.keyspace) && shortage.concerns(id.keyspace) {
-                segments.extend(stores.get(id).live().keys());
+            let (store, policy) = (stores.get(id), self.caches.get(&id.keyspace));
+            let has_candidates =
+                policy.is_some_and(|it| !it.spares_keys() || store.volatile_len() != 0);
+            if has_candidates && shortage.concerns(id.keyspace) {
+                segments.extend(store.live().keys());
             }
         }
         segments.retain(|segment| !self.barren.contains(segment));

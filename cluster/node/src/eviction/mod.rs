@@ -119,7 +119,9 @@ impl Evictor {
                 self.report_capacity(&held_groups(), bytes_max);
             }
             if shortage.is_empty() {
-                self.quota.eviction().set_exhausted(false);
+                if !gauge.lacks_room() {
+                    self.quota.eviction().set_exhausted(false);
+                }
                 let durable = self.storage.engine().durable();
                 if std::mem::replace(&mut last_durable, durable) == durable {
                     runtime::next_tick(IDLE_PAUSE).await;
@@ -181,7 +183,7 @@ impl Evictor {
                 store.note_spared();
             } else {
                 evicted_count += 1;
-                self.requests.note_evicted(candidate);
+                self.requests.note_evicted(candidate, &store);
             }
         }
         let is_enough = takes_all || examined.len() <= FUTILE_PARTS * evicted_count;

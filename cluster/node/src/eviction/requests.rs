@@ -7,9 +7,11 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use evenkeel_core::placement::catalog::KeyspaceId;
+use evenkeel_core::placement::slots;
 use evenkeel_core::planted::PlantedBug;
 use evenkeel_core::probes::Probe;
 use evenkeel_engine::limits::KEY_SIZE_MAX;
+use evenkeel_engine::store::Store;
 use evenkeel_runtime as runtime;
 use evenkeel_runtime::clock::monotonic_us;
 use evenkeel_wire::reply::Reply;
@@ -158,8 +160,11 @@ impl Requests {
     }
 
     /// Counts the chunks of an evicted key as freed, until they are.
-    pub(super) fn note_evicted(&self, candidate: &Candidate) {
-        if let Some(prefix) = candidate.chunk_prefix.clone() {
+    pub(super) fn note_evicted(&self, candidate: &Candidate, store: &Store) {
+        // The key may only have been changed or copied.
+        if let Some(prefix) = candidate.chunk_prefix.clone()
+            && store.peek_unspilled(slots::slot(&candidate.key), &candidate.key).is_none()
+        {
             let (group, freed) = (candidate.group, candidate.freed);
             let until_us = monotonic_us() + FREED_US_MAX;
             self.orphans.borrow_mut().push(Orphans { group, prefix, freed, until_us });

@@ -155,6 +155,12 @@ impl<'a> Gauge<'a> {
         shortage
     }
 
+    /// Returns whether puts are at their limit, even if the caches are below their target.
+    pub(super) fn lacks_room(&self) -> bool {
+        self.quota.is_low_on_space()
+            || self.caches.keys().any(|keyspace| self.quota.is_memory_full(*keyspace))
+    }
+
     /// Returns the bytes that the caches may have on this node, about once a second while it lacks the space to
     /// follow its leaders.
     pub(super) fn capacity_to_report(&mut self, snapshot_needs_space: bool) -> Option<u64> {
@@ -163,9 +169,7 @@ impl<'a> Gauge<'a> {
     }
 
     fn disk(&self) -> Fill {
-        let live_bytes =
-            |keyspace: &KeyspaceId| self.sum(*keyspace, |store| store.live_total().bytes);
-        let used: u64 = self.caches.keys().map(live_bytes).sum();
+        let used = self.storage.cached_bytes();
         let engine = self.storage.engine();
         let kept = self.storage.all_stores().live_total().bytes - used
             + RESERVED_SEGMENTS * engine.segment_size();

@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use crate::api::NodeStatus;
 use crate::context::DEFAULT_ID;
-use crate::context::{NodeContext, StoreId};
+use crate::context::NodeContext;
 use crate::diagnostics::conditions::{ConditionKind, Finding};
 use crate::maintenance::Scrubber;
 use crate::recovery::LogRepair;
@@ -96,10 +96,7 @@ impl StorageChecks {
 
     /// Returns whether eviction can still free space. Writes then only wait.
     fn is_making_room(&self) -> bool {
-        let stores = self.storage.stores();
-        let has_victims =
-            |id: StoreId| self.context.evicts(id.keyspace) && !stores.get(id).is_empty();
-        !self.quota.eviction().is_exhausted() && stores.ids().any(has_victims)
+        !self.quota.eviction().is_exhausted() && self.storage.cached_bytes() != 0
     }
 
     /// The condition begins with a refused write, and lasts until the keys fit in the budget.

@@ -149,7 +149,9 @@ impl RebalancerReports {
         let (mut status, mut readiness) = (NodeStatus::default(), Readiness::default());
         self.storage.report(&mut status);
         let limit = self.context.config().engine.log_size_max;
-        readiness.is_full = limit != 0 && limit / 100 * LIVE_PERCENT_MAX < status.log_live_bytes;
+        // A cache on disk makes room for new replicas.
+        let kept_bytes = status.log_live_bytes - self.storage.cached_bytes();
+        readiness.is_full = limit != 0 && limit / 100 * LIVE_PERCENT_MAX < kept_bytes;
         let (map, has_fault) = (self.placement.map(), self.health.has_storage_fault());
         readiness.is_full |=
             backoff.update(now().0, map.catalog().rebalancing().delay_ms * 1_000, has_fault);

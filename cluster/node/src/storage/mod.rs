@@ -151,6 +151,12 @@ impl Storage {
         self.all_stores().live_in(segment).is_some()
     }
 
+    /// Returns the live bytes of the keyspaces that evict to make room.
+    pub(crate) fn cached_bytes(&self) -> u64 {
+        let caches = self.stores.ids().filter(|id| self.context.evicts(id.keyspace));
+        caches.map(|id| self.stores.get(id).live_total().bytes).sum()
+    }
+
     /// Returns whether the write backlog is so large that optional appends must wait. Otherwise the
     /// engine could refuse a mandatory append, which terminates the process, or use up its reserve.
     pub(crate) fn is_backlogged(&self) -> bool {

@@ -44,6 +44,7 @@ const ALLOWANCES: &[(Allowance, &str)] = &[
     (PerShard(1), "Host.keyspaces Keyspace.terms Expiry.cursors server/background.rs"),
     (PerShard(1), "ChangeFeed.generations ChangeFeed.swept_ms LeaderReports.reported"),
     (PerShard(1), "PeerHealth.commits GroupClient.client_sessions SplitProgress.moved"),
+    (PerShard(1), "eviction/mod.rs EvictionState.paused_until_us"),
     (PerShard(8), "Report.led"),
     (PerShard(16), "SendQueue.last"),
     // A follower of an idle shard keeps a deposed leader's entries until they are overwritten.

@@ -201,9 +201,10 @@ impl NamedWorkload {
     /// Returns `Setting::ClientsTimes`, or 1 if the workload needs its usual number of clients.
     #[cfg(madsim)]
     pub(crate) fn clients_times(self, knobs: &Knobs) -> u32 {
-        use NamedWorkload::{ManyKeys, PubSub, RedisPort, Tracking, TypedClients, UntouchedKeys};
+        use NamedWorkload::*;
         let is_fixed =
-            [ManyKeys, PubSub, RedisPort, Tracking, TypedClients, UntouchedKeys].contains(&self);
+            [Eviction, ManyKeys, PubSub, RedisPort, Tracking, TypedClients, UntouchedKeys]
+                .contains(&self);
         knobs.setting(super::Setting::ClientsTimes).filter(|_| !is_fixed).unwrap_or(1) as u32
     }
 

@@ -175,7 +175,7 @@ const KEYSPACE: &[Figure<Each>] = &[
     field("evicted_keys", Each::Number(|it| it.evicted_keys))
         .counter("evenkeel_keyspace_evicted_keys_total", "Keys that this node's copies have lost to eviction."),
     field("eviction_age_ms", Each::Optional(|it| it.eviction_age_ms))
-        .gauge("evenkeel_keyspace_eviction_age_seconds", "In a cache on disk, the time since the latest evicted keys were written.").milliseconds(),
+        .gauge("evenkeel_keyspace_eviction_age_seconds", "In a cache on disk, how long before their eviction the latest evicted keys were written.").milliseconds(),
     unnamed(Each::Optional(|it| Some((it.when_full? == WhenFull::Evict).into())))
         .gauge("evenkeel_keyspace_evicts_when_full", "In a Paxos or Raft keyspace, 1 with `when_full: evict`, and otherwise 0."),
     unnamed(Each::OnNode(|it, _| Some(it.shards.len())))
