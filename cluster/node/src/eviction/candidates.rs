@@ -106,7 +106,7 @@ impl<'a> Candidates<'a> {
                 continue;
             }
             // A round takes no key twice.
-            let has_read_all = self.segment_count as u64 <= self.read_count - first_count;
+            let has_read_all = self.segment_count.max(1) as u64 <= self.read_count - first_count;
             if has_read_all || ROUND_READ_BYTES_MAX <= read_bytes {
                 break;
             }
@@ -255,8 +255,11 @@ impl Candidate {
         store.reload_expiring(slot, key, value_size, version, expires_at_ms, pointer);
     }
 
-    /// Returns whether the key still has this value, in the same place.
+    /// Returns whether the key still has this value. Compaction may have copied it.
     pub(super) fn is_stored(&self, store: &Store) -> bool {
-        store.refers_to(self.slot, &self.key, self.pointer)
+        match store.peek_unspilled(self.slot, &self.key) {
+            Some(found) => found.version == self.version,
+            None => store.refers_to(self.slot, &self.key, self.pointer),
+        }
     }
 }

@@ -114,7 +114,8 @@ impl Evictor {
         while !self.context.is_stopping() && self.caches() == caches {
             let held_groups = || self.held_groups(&caches);
             let shortage = gauge.measure(self.requests.freed(), || held_groups().len());
-            if let Some(bytes_max) = gauge.capacity_to_report(self.snapshot_receiver.needs_space())
+            if let Some(bytes_max) =
+                gauge.capacity_to_report(self.snapshot_receiver.has_lacked_space())
             {
                 self.report_capacity(&held_groups(), bytes_max);
             }

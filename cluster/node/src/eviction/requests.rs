@@ -161,7 +161,7 @@ impl Requests {
 
     /// Counts the chunks of an evicted key as freed, until they are.
     pub(super) fn note_evicted(&self, candidate: &Candidate, store: &Store) {
-        // The key may only have been changed or copied.
+        // The key may only have been changed.
         if let Some(prefix) = candidate.chunk_prefix.clone()
             && store.peek_unspilled(slots::slot(&candidate.key), &candidate.key).is_none()
         {

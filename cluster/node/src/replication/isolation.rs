@@ -134,8 +134,9 @@ impl Group {
                 } else if let Some(need) = slots().find_map(|it| self.unmet(Need::Read(it))) {
                     return self.wait(need, wait_count);
                 }
-                let reserved = read.keys.iter().filter(|_| read.reserves);
-                reserved.filter_map(|key| self.proposals.overlay().last_token_change(key)).max()
+                // A transaction that changes nothing must not precede a fill whose lease it should end.
+                let awaited = read.keys.iter().filter(|_| read.reserves || read.ends_leases);
+                awaited.filter_map(|key| self.proposals.overlay().last_token_change(key)).max()
             }
             Action::Pause(()) => {
                 self.locks.pause(*id, now().0 + 2 * timeout_us);

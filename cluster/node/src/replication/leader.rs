@@ -153,6 +153,10 @@ impl Leader {
             Task::Range { .. } => {
                 return self.attempt_range(group, &request.task, state);
             }
+            // The large write may be a fill.
+            Task::Step(ref step) if step.only_ends_leases() && group.has_large_write() => {
+                return Attempt::Unserved(Unserved::Busy);
+            }
             Task::Evict(ref eviction) => return self.attempt_eviction(group, eviction),
             Task::Transaction(ref transaction) if transaction.must_wait() => {
                 return Attempt::Unserved(Unserved::Busy);

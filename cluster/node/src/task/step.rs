@@ -165,6 +165,11 @@ impl Action {
 }
 
 impl Step {
+    /// See `Read::ends_leases`.
+    pub(crate) fn only_ends_leases(&self) -> bool {
+        matches!(&self.action, Some(Action::Read(read)) if read.ends_leases)
+    }
+
     pub(crate) fn is_write(&self) -> bool {
         use Action as A;
         !matches!(self.action, Some(A::Read(_) | A::Describe(()) | A::Pause(()) | A::Release(())))

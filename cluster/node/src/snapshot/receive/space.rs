@@ -125,6 +125,11 @@ impl SnapshotReceiver {
         self.reservation.needs_space()
     }
 
+    /// Whether a snapshot has recently found no space.
+    pub(crate) fn has_lacked_space(&self) -> bool {
+        self.reservation.is_active()
+    }
+
     /// Records a compaction cycle for a snapshot that gained no space.
     pub(crate) fn note_failed_cycle(&self) {
         self.reservation.note_failed_cycle();
