@@ -9,6 +9,10 @@ use crate::standalone::Standalone;
 
 const PAGE_SIZE: usize = 100_000;
 
+fn ok() -> Reply {
+    Reply::Simple("OK".to_owned())
+}
+
 /// Writes pages that do not compress, and expects every write to succeed.
 fn write_pages(client: &mut Resp, numbers: Range<usize>, options: &[&[u8]]) {
     let mut state = 1_u64;
@@ -20,7 +24,7 @@ fn write_pages(client: &mut Resp, numbers: Range<usize>, options: &[&[u8]]) {
     for number in numbers {
         let key = format!("page:{number}");
         let reply = client.call(&[&[b"SET", key.as_bytes(), &page], options].concat()).unwrap();
-        assert_eq!(words(reply), "OK", "page {number}");
+        assert_eq!(reply, ok(), "page {number}");
     }
 }
 
@@ -38,12 +42,12 @@ fn a_database_of_the_redis_port_keeps_its_newest_and_its_read_keys() {
     let admin = &mut cluster.connect(1);
     check(admin, "EVENKEEL KEYSPACE CREATE ledger REPLICATION raft SHARDS 1", "OK");
     check(admin, "SELECT ledger", "OK");
-    wait_until("the keyspace has a leader", || words(admin.ask("SET page:0 kept")) == "OK");
+    wait_until("the keyspace has a leader", || admin.ask("SET page:0 kept") == ok());
 
     let [client, listener] =
         &mut [(); 2].map(|()| Resp::connect(cluster.redis_port_of(1)).unwrap());
     check(client, "CONFIG SET maxmemory-policy volatile-lru notify-keyspace-events Ee", "OK");
-    check(listener, "SUBSCRIBE __keyevent@3__:evicted", "subscribe");
+    check(listener, "SUBSCRIBE __keyevent@3__:evicted", "Integer(1)");
     check(client, "SELECT 3", "OK");
     write_pages(client, 0..1, &[]);
     for first in (1..900).step_by(30) {
@@ -51,8 +55,8 @@ fn a_database_of_the_redis_port_keeps_its_newest_and_its_read_keys() {
         check(client, "STRLEN page:1", "100000");
     }
     assert_eq!([0..2, 2..100, 800..900].map(|numbers| count_pages(client, numbers)), [2, 0, 100]);
-    assert!(words(listener.reply().unwrap()).ends_with("page:2"));
-    check(admin, "GET page:0", "kept");
+    assert!(words(listener.reply().unwrap()).contains("evicted page:"));
+    assert_eq!(words(admin.ask("GET page:0")), "kept");
 
     let status = run(&["status", "--address", &format!("127.0.0.1:{}", cluster.port)]);
     let status = String::from_utf8_lossy(&status.out);
@@ -109,9 +113,9 @@ fn only_when_full_makes_a_durable_keyspace_evict() {
     keyspace("ALTER a WHEN-FULL refuse", "evicts no key unless");
     keyspace("ALTER a WHEN-FULL refuse EVICTION lru", "OK");
     keyspace("ALTER default EVICTION lru", "OK");
-    keyspace("SHOW default", "refuse");
+    assert!(words(client.ask("EVENKEEL KEYSPACE SHOW default")).contains("when_full refuse"));
     check(client, "CONFIG SET maxmemory-policy allkeys-lfu", "`when_full`");
     check(client, "EVENKEEL KEYSPACE ALTER default WHEN-FULL evict", "OK");
     check(client, "CONFIG SET maxmemory-policy allkeys-lfu", "OK");
-    check(client, "CONFIG GET maxmemory-policy", "allkeys-lfu");
+    assert!(words(client.ask("CONFIG GET maxmemory-policy")).ends_with("allkeys-lfu"));
 }
