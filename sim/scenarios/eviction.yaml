@@ -1,4 +1,4 @@
-about: A cache on disk takes more than its logs hold. One log is smaller than the others, and a node is away for a while.
+about: A cache on disk takes more than its logs hold. One log is smaller, and a node is away.
 nodes: 3
 lasts: 7s
 clients: 1

@@ -137,6 +137,9 @@ mod tests {
                 .with_newest(Replication::Paxos, &mut Random::new(seed, "newest"));
             drawn += &(settings.create("a", 3) + &settings.alter_default().unwrap());
         }
+        // The other workloads' checkers would take an evicted key for a lost one.
+        let eviction = include_str!("keyspaces/eviction.rs");
+        drawn.extend(eviction.lines().filter(|line| line.contains(" WHEN-FULL evict ")));
         let fields = format!("{:#?}", KeyspaceOptions::default());
         let fields =
             Vec::from_iter(fields.lines().filter_map(|it| Some(it.trim().split_once(':')?.0)));

@@ -29,13 +29,13 @@ fn full_memory_is_reported_until_keys_are_deleted() {
     runtime::block_on(async {
         let mut config = config(&cluster(1, 1), 0);
         config.default_memory_bytes = 4 << 20;
+        config.default_ordered = true; // Its keys are never spilled.
         let node = Node::start(config, Box::new(MemoryDisk::new())).await.unwrap();
         serving(&[&node]).await;
-        // Collections are never spilled.
         for index in 0.. {
             assert!(index < 5_000, "no write was refused");
-            let reply = run(&node, &["SADD", &format!("{{tag}}{index:4000}"), "v"]).await;
-            if reply != Reply::Integer(1) {
+            let reply = run(&node, &["SET", &format!("{{tag}}{index:4000}"), "v"]).await;
+            if reply != Reply::OK {
                 assert_eq!(reply.error_kind(), Some(ErrorKind::OutOfMemory), "{reply:?}");
                 break;
             }

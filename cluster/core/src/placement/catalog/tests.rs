@@ -231,7 +231,8 @@ fn settings_that_older_nodes_lack_need_the_cluster_version() {
             plan::create(&map, "a", Mode::Raft, &ordered).map(Change::Create),
             built_in::alter(&map, 0, Default::default(), &jitter).map(both),
             plan::create(&map, "a", Mode::Paxos, &evicting).map(Change::Create),
-            built_in::alter(&map, 0, Default::default(), &evicting).map(both),
+            built_in::alter(&map, 0, Default::default(), &evicting)
+                .map(|new| Change::AlterBuiltIn([new, AlteredSettings::default()].into())),
         ] {
             if version < VERSION_SETTINGS {
                 assert_eq!(
