@@ -146,7 +146,7 @@ pub(crate) fn sum(keyspaces: &[KeyspaceInfo], field: fn(&KeyspaceStatus) -> u64)
     keyspaces.iter().map(|it| field(&it.status)).fold(0, u64::saturating_add)
 }
 
-/// A durable keyspace loses no key: it evicts only values, which stay on disk.
+/// Values that only leave memory do not count.
 pub(crate) fn evicted_keys(data: &InfoData<'_>) -> u64 {
     data.keyspaces.iter().map(|keyspace| keyspace.evicted_keys).fold(0, u64::saturating_add)
 }
