@@ -143,6 +143,11 @@ impl RootKey {
         opened.is_ok().then_some(key)
     }
 
+    /// Derives the key of the save file with this salt.
+    pub(crate) fn save_file_key(&self, salt: &Salt) -> DataKey {
+        DataKey(aes(&derive::<KEY_SIZE>(&*self.0, salt, &[b"evenkeel save file key 1"])))
+    }
+
     fn wrapping_key(&self) -> LessSafeKey {
         aes(&derive::<KEY_SIZE>(&*self.0, &[], &[b"evenkeel wrapping key 1"]))
     }

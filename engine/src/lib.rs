@@ -22,6 +22,8 @@ pub mod limits;
 mod location;
 mod log;
 mod record;
+#[doc(hidden)]
+pub mod save_file;
 pub mod scrub;
 pub mod store;
 mod value_type;

@@ -165,6 +165,7 @@ async fn start_writing(
     sizes: BTreeMap<u32, u64>,
     recovered: Recovered,
 ) -> Result<(Engine, Opened), EngineError> {
+    let previous_generation = superblock.generation;
     let opened = Opened {
         identity: superblock.identity.clone(),
         incarnation: superblock.incarnation,
@@ -241,7 +242,7 @@ async fn start_writing(
     let cold = WriterInfo { cold: true, ..writer };
     let cold = WriteBuffer::new(cold, packer(), options.chunk_size, unallocated);
     let engine = Engine::new(disk_io, superblock, segments, keyring, write_buffer, cold);
-    Ok((Engine { replay_weight: recovered.weight, ..engine }, opened))
+    Ok((Engine { replay_weight: recovered.weight, previous_generation, ..engine }, opened))
 }
 
 /// Creates the first segment to write to, and the reserve. If there is no space for them, the

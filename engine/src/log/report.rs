@@ -216,6 +216,18 @@ pub struct EngineStatus {
 }
 
 impl Engine {
+    /// Returns the number of the latest superblock update. Opening the log raises it.
+    #[doc(hidden)]
+    pub fn generation(&self) -> u64 {
+        self.superblock.generation
+    }
+
+    /// Returns the `generation` that the previous process left, or 0 in a new log.
+    #[doc(hidden)]
+    pub fn previous_generation(&self) -> u64 {
+        self.previous_generation
+    }
+
     /// Returns the current metrics.
     pub fn status(&self) -> EngineStatus {
         let (log, cold) = (self.log.write_buffer.counts(), self.cold.write_buffer.counts());

@@ -147,6 +147,14 @@ impl Arena {
         self.segments.len()
     }
 
+    /// Returns the live items of a chain, oldest first.
+    pub(super) fn items_by_age(&self, queue: Queue) -> impl Iterator<Item = ItemAddress> {
+        let segment = |number: u32| (number != NONE).then_some(number as usize);
+        let oldest = segment(self.chains[queue as usize].oldest);
+        let numbers = std::iter::successors(oldest, move |it| segment(self.segments[*it].newer));
+        numbers.flat_map(|number| self.items_in(number))
+    }
+
     /// Returns the live items of a segment, which may be vacant.
     pub(super) fn items_in(&self, number: usize) -> Vec<ItemAddress> {
         let segment = &self.segments[number];

@@ -2,17 +2,18 @@
 
 use std::ops::{ControlFlow, Range};
 
-use super::arena::Arena;
+use super::arena::{Arena, Queue};
 use super::deadlines::{Deadlines, Due};
 use super::item::ValuePointer;
 use super::ordered_index::{KeyRange, OrderedIndex};
 use super::segment_usage::BUCKET_SLOT_COUNT_MAX;
 use super::{
-    Eviction, Found, QUEUES, SLOT_COUNT, SLOTS_PER_GROUP, Spilled, Stats, Store, Tier, item,
+    Evicted, Eviction, Found, QUEUES, SLOT_COUNT, SLOTS_PER_GROUP, Spilled, Stats, Store, Tier,
+    item,
 };
-use crate::Location;
 use crate::histogram::Histogram;
 use crate::index::{self, Index, ItemAddress, Tag};
+use crate::{Location, ValueType};
 
 /// Maximum number of keys removed by one `clear_some`, which takes a few milliseconds.
 const CLEARED_COUNT_MAX: usize = 8_192;
@@ -71,6 +72,26 @@ impl Store {
         assert!(self.spilled_in_bucket(slot) == 0, "a bucket is reloaded before iteration");
         let words = self.current_words(slot, first.tag());
         words.map(|(tag, address)| (Rank(tag.number()), self.key(address), self.found(address)))
+    }
+
+    /// Returns those items of a `MemoryOnly` store that have been read, or the others, each with its
+    /// slot and type. They come in the order of memory, which is fast and keeps their order of age.
+    #[doc(hidden)]
+    pub fn items_by_age(
+        &self,
+        was_read: bool,
+    ) -> impl Iterator<Item = (u16, Evicted<'_>, ValueType)> {
+        assert!(self.tier == Tier::MemoryOnly, "only a store without a log has all values");
+        let queues = [Queue::Spared, Queue::Main, Queue::Young].into_iter();
+        queues.flat_map(|queue| self.arena.items_by_age(queue)).filter_map(move |address| {
+            let item =
+                Some(self.arena.item(address)).filter(|it| item::was_read(it) == was_read)?;
+            let (header, key) = (self.header(address), item::key(self.tier, item));
+            let (slot, value, expires_at_ms) =
+                ((self.slot_of)(key), header.value(item), header.expires_at_ms);
+            let found = (slot, Evicted { key, value, expires_at_ms, was_read }, header.value_type);
+            (!self.is_flushed(slot, address)).then_some(found)
+        })
     }
 
     /// Returns the rank of a key, which need not exist.
