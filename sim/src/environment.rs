@@ -31,6 +31,8 @@ pub(crate) mod readmission;
 #[cfg(not(madsim))]
 pub mod real;
 #[cfg(madsim)]
+pub(crate) mod save_file;
+#[cfg(madsim)]
 pub(crate) mod scripts;
 #[cfg(madsim)]
 pub(crate) mod stalls;

@@ -42,6 +42,7 @@ use crate::environment::disk::image::{PowerLossStats, Tearing};
 use crate::environment::disk::{DiskFaults, Drive};
 use crate::environment::fault::{NodeIndex, node_name};
 use crate::environment::fault_windows::FaultWindows;
+use crate::environment::save_file::SavedKeys;
 use crate::environment::{hosts, injector, preparation, probes, stalls};
 use crate::random::Random;
 use crate::reports::commands::CommandLog;
@@ -81,6 +82,8 @@ pub(crate) struct Host {
     pub(crate) drive: Drive,
     /// The drive for the disk tier of the `cache` keyspace.
     pub(crate) cache_drive: Drive,
+    /// The save file, which moves with the drives.
+    pub(crate) saved_keys: SavedKeys,
     /// The host whose two drives are installed in this machine: itself, unless disks are swapped.
     pub(crate) disks_of: Cell<NodeIndex>,
     /// The active faults of both drives.
@@ -293,6 +296,7 @@ fn begin(plan: Plan, run_options: RunOptions) -> Rc<World> {
             cache_drive: Drive::without_overwrite_check(
                 &random.child(&format!("cache disk {index}")),
             ),
+            saved_keys: SavedKeys::default(),
             disks_of: Cell::new(index),
             disk_faults: FaultWindows::default(),
             pauses: Cell::new(0),

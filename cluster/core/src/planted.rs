@@ -179,6 +179,12 @@ planted_bugs! {
     DoubtReportedAsSettled => "node/doubt-reported-as-settled",
     /// A replica applies a delayed entry from an earlier term of its present primary.
     LateBatchApplied => "node/late-batch-applied",
+    /// A primary that has restarted with its saved copy starts empty.
+    SavedCopyIgnored => "core/saved-copy-ignored",
+    /// The save file stays after a start, and a later start uses it again.
+    SaveFileReused => "node/save-file-reused",
+    /// Restored keys of a local keyspace are served before the node knows of a `FLUSHALL` that it has missed.
+    MissedFlushIgnored => "node/missed-flush-ignored",
 
     // Multi-master keyspaces
     /// A write has no effect if a version with a later timestamp exists.

@@ -12,6 +12,7 @@
 //! | `primary` | the state of a shard on its primary |
 //! | `roles` | adopting a map: which shards a node serves, follows or discards |
 //! | `review` | refills, and the map changes that a node proposes |
+//! | `saved` | the copies that outlast a planned restart |
 //! | `succession` | which node should be a shard's primary |
 //!
 //! **Invariants.**
@@ -30,6 +31,9 @@ use self::leases::Leases;
 pub use self::leases::{Grant, Heartbeat};
 use self::primary::PrimaryShard;
 use self::review::Review;
+use self::saved::Restored;
+#[doc(hidden)]
+pub use self::saved::SavedCopies;
 use self::streams::Streams;
 pub use self::streams::{Ack, Batch};
 use crate::consensus::{Micros, ReplicaId};
@@ -46,13 +50,14 @@ mod leases;
 mod primary;
 mod review;
 mod roles;
+mod saved;
 mod streams;
 mod succession;
 
 /// Numbers the batches that a process sends. All entries between two `Input::Flush` have one round.
 pub type Round = u64;
 
-/// One run of a node. A restarted node has the same replica id but has lost its data.
+/// One run of a node. A restarted node has the same replica id, and only the data that it has saved.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Process {
     /// The node.
@@ -108,6 +113,12 @@ pub enum Input<'a> {
     LocalKeyspacesCleared(u64),
     /// The node is shutting down and should hand over its shards.
     Stop,
+    /// Like `Stop`, for a node that will save the copies which it still has when it exits.
+    #[doc(hidden)]
+    StopAndSave,
+    /// The driver has loaded the keys of these copies. Must precede `MapConfirmed`.
+    #[doc(hidden)]
+    Restored(&'a SavedCopies),
 }
 
 /// An action for the driver. Effects must be executed in order, before the next client command.
@@ -167,6 +178,7 @@ pub struct Replicator {
     uncommitted: BTreeSet<ShardId>,
     /// The shards in `primaries` whose writes wait for a replica to learn of a handover.
     inherited: BTreeSet<ShardId>,
+    restored: Restored,
     review: Review,
 }
 
@@ -185,6 +197,7 @@ impl Replicator {
             copies: BTreeMap::new(),
             uncommitted: BTreeSet::new(),
             inherited: BTreeSet::new(),
+            restored: Restored::default(),
             review: Review::default(),
         };
         replicator.report_missing_copies();
@@ -203,7 +216,11 @@ impl Replicator {
                 }
             }
             Input::Map(map) => self.on_map(map, now, effects),
-            Input::MapConfirmed => self.leases.start(now, effects),
+            Input::Restored(saved) => self.on_restored(saved),
+            Input::MapConfirmed => {
+                self.judge_restored_copies(effects);
+                self.leases.start(now, effects);
+            }
             Input::Heartbeat(from, heartbeat) => {
                 self.leases.on_heartbeat(from, heartbeat, now, effects);
                 if self.streams.leads_to_another_process(from, self.leases.run_id_of(from)) {
@@ -214,17 +231,7 @@ impl Replicator {
             Input::Batch(from, batch) => {
                 self.streams.on_batch(from, batch, self.map.epoch(), self.is_patient(), effects);
             }
-            Input::Refill(from, id, epoch) => {
-                if self.primary_of(id).is_some_and(|it| from.is(it) && it.epoch == epoch) {
-                    self.copies.insert(id, (from, epoch));
-                    effects.push(Effect::Discard(id));
-                    // Below `VERSION_CACHE`, a primary refills a replica that is still listed.
-                    if self.leases.lacks_copies(self.me.node) {
-                        let is_lacking = !self.primaries_of_missing_copies().is_empty();
-                        self.leases.set_lacks_copies(is_lacking);
-                    }
-                }
-            }
+            Input::Refill(from, id, epoch) => self.on_refill(from, id, epoch, effects),
             Input::Unexpected(from, id) => {
                 // The primary has skipped a map in which this node was not a replica.
                 let shard = self.map.catalog().shard(id);
@@ -253,13 +260,8 @@ impl Replicator {
                 self.review.on_proposal_ended(epoch, now.plus(self.leases.failure_timeout()));
             }
             Input::LocalKeyspacesCleared(count) => self.leases.set_flush_count(count, now, effects),
-            Input::Stop => {
-                self.leases.stop(now, effects);
-                // A handover waits for this empty write, so it skips a replica that has just failed.
-                let shards: Vec<ShardId> = self.primaries.keys().copied().collect();
-                shards.into_iter().for_each(|id| self.on_wrote(id));
-                self.streams.flush(now, effects);
-            }
+            Input::Stop => self.on_stop(false, now, effects),
+            Input::StopAndSave => self.on_stop(true, now, effects),
         }
     }
 
@@ -383,6 +385,7 @@ impl Replicator {
         };
         let has_successor = |shard: &PrimaryShard| has_substitute || shard.followers().any(is_up);
         self.leases.holds(now)
+            && !self.stops_with_cluster(now)
             && (self.primaries.values().any(has_successor) || self.copies.iter().any(is_awaited))
     }
 
@@ -420,6 +423,25 @@ impl Replicator {
         }
         self.review(now, effects);
         self.streams.flush(now, effects);
+    }
+
+    fn on_stop(&mut self, will_save: bool, now: Micros, effects: &mut Vec<Effect>) {
+        self.leases.stop(will_save, now, effects);
+        // A handover waits for this empty write, so it skips a replica that has just failed.
+        let shards: Vec<ShardId> = self.primaries.keys().copied().collect();
+        shards.into_iter().for_each(|id| self.on_wrote(id));
+        self.streams.flush(now, effects);
+    }
+
+    fn on_refill(&mut self, from: Process, id: ShardId, epoch: u64, effects: &mut Vec<Effect>) {
+        if self.primary_of(id).is_some_and(|it| from.is(it) && it.epoch == epoch) {
+            self.copies.insert(id, (from, epoch));
+            effects.push(Effect::Discard(id));
+            // Below `VERSION_CACHE`, a primary refills a replica that is still listed.
+            if self.restored.remove(id) || self.leases.lacks_copies(self.me.node) {
+                self.report_copies(!self.primaries_of_missing_copies().is_empty());
+            }
+        }
     }
 
     fn on_ack(&mut self, from: ReplicaId, ack: Ack, now: Micros, effects: &mut Vec<Effect>) {

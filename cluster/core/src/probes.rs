@@ -272,6 +272,10 @@ probes! {
     LastCopyLost => "primary-replica/last-copy-lost",
     /// A node is listed as in sync for a shard that it lacks.
     ListedCopyMissing => "primary-replica/listed-copy-missing",
+    /// A restarted node's saved copy of a shard counts.
+    SavedCopyKept => "primary-replica/saved-copy-kept",
+    /// A restarted node discards its saved copy, because the shard has changed without it.
+    SavedCopyOutdated => "primary-replica/saved-copy-outdated",
 
     /// One replica has a write that the others are about to get.
     WriteOnOneReplica => "multi-master/write-on-one-replica",

@@ -9,6 +9,7 @@
 //! | `rebalancer` | restores lost replicas, and evens out replicas and leaders |
 //! | `health` | conditions that need an operator, reports between peers |
 //! | `cluster` | bootstrap, membership, admin commands |
+//! | `warm_restart` | saves the in-memory keyspaces at a clean stop, and loads them at the next start |
 //! | `recovery` | log replay, lazy loading, log repair, export |
 //! | `primary_replica` | primary-replica keyspaces: routing, replication, refills, `FLUSHALL` on all nodes |
 //! | `multi_master` | multi-master keyspaces: quorum reads and writes, hints, anti-entropy, moves |
@@ -74,6 +75,7 @@ mod storage;
 mod task;
 mod transport;
 mod types;
+mod warm_restart;
 
 pub use self::compat::root::*;
 #[doc(hidden)]

@@ -25,7 +25,7 @@ use super::disk::DiskFaults;
 use super::disk::image::Tearing;
 use super::fault::script::FaultScript;
 use super::fault::{Fault, KillMode, LinkFaults, NodeIndex, node_name};
-use super::{active_faults, injector};
+use super::{active_faults, injector, save_file};
 use crate::checkers::audit::tables;
 use crate::random::Random;
 use crate::reports::coverage::Kind;
@@ -42,6 +42,8 @@ const SUPERVISOR_INTERVAL: Duration = Duration::from_millis(10);
 const RESTART_AFTER: Duration = Duration::from_millis(300);
 /// Time that a node has to hand over leadership during a graceful shutdown.
 const DRAIN_MAX: Duration = Duration::from_secs(2);
+/// Time that a node with saved keys waits for a quorum before it accepts clients.
+const CONFIRMATION_WAIT_MAX: Duration = Duration::from_millis(500);
 
 const EVICTION_POLICIES: [Eviction; 5] =
     [Eviction::S3Fifo, Eviction::Lru, Eviction::Lfu, Eviction::Fifo, Eviction::Auto];
@@ -130,6 +132,7 @@ async fn process(index: NodeIndex) {
     options.memory_pool_bytes =
         world.plan.knobs.setting(Setting::MemoryPoolKib).map(|kib| kib << 10);
     options.cache_disk = world.plan.knobs.cache_disk.then(|| cache::disk(&world, index));
+    options.warm_restart = Some(save_file::options(&world, index));
     let node = match Node::start_with_options(config, disk, options).await {
         Ok(node) => node,
         Err(error) => return handle_start_error(&world, index, &error),
@@ -146,6 +149,7 @@ async fn process(index: NodeIndex) {
     host.starts_on_this_disk.set(host.starts_on_this_disk.get() + 1);
     *host.node.borrow_mut() = Rc::downgrade(&node);
     report_initial_voters(&world, &node);
+    let _or_colder = runtime::timeout(CONFIRMATION_WAIT_MAX, node.wait_for_saved_keys()).await;
     let gateway = match start_gateway(&world, &node, index).await {
         Ok(gateway) => Rc::new(gateway),
         Err(error) => {
@@ -327,6 +331,7 @@ pub(crate) fn replace_disk(world: &World, index: NodeIndex) {
     let host = &world.hosts[index];
     host.drive.wipe();
     host.cache_drive.wipe();
+    host.saved_keys.wipe();
     host.is_damaged.set(false);
     host.starts_on_this_disk.set(0);
     host.disk_count.update(|count| count + 1);

@@ -116,6 +116,7 @@ async fn check_further_faults(world: &Rc<World>) {
     keyspaces::failover::check(world).await;
     keyspaces::capacity::check(world).await;
     keyspaces::eviction::check(world).await;
+    keyspaces::warm_restart::check(world).await;
 }
 
 pub(crate) async fn is_done_within(limit: Duration, work: impl Future<Output = ()>) -> bool {

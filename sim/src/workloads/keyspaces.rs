@@ -35,6 +35,7 @@ pub(crate) mod probe;
 pub(crate) mod rebalancer;
 mod session;
 pub(crate) mod splits;
+pub(crate) mod warm_restart;
 pub(crate) mod zones;
 
 /// No keyspace has more keys.

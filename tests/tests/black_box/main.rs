@@ -89,6 +89,7 @@ mod tls;
 mod traffic;
 mod transactions;
 mod upgrade;
+mod warm_restart;
 mod zones;
 
 /// Tests start in the order of their names, so this build runs beside all the others.

@@ -57,6 +57,7 @@ const CACHE_DISK_SIZE_MAX: u64 = 1 << 40;
 const STALENESS_MS_MAX: u64 = 3_600_000;
 /// Ten minutes.
 const SHUTDOWN_DELAY_MS_MAX: u64 = 600_000;
+const SHUTDOWN_TIMEOUT_MS_MAX: u64 = 3_600_000;
 /// One year.
 const SCRUB_HOURS_MAX: u64 = 24 * 366;
 
@@ -107,6 +108,9 @@ pub(crate) struct Node {
     pub memory_max: Option<ByteSize>,
     #[serde(deserialize_with = "value::milliseconds")]
     pub shutdown_delay_ms: u64,
+    #[serde(deserialize_with = "value::milliseconds")]
+    pub shutdown_timeout_ms: u64,
+    pub warm_restart: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
@@ -473,6 +477,12 @@ impl Config {
         let delay_ms = self.node.shutdown_delay_ms;
         ensure(delay_ms <= SHUTDOWN_DELAY_MS_MAX, || {
             format!("`node.shutdown_delay_ms` is {delay_ms}, must be 0 to {SHUTDOWN_DELAY_MS_MAX}")
+        })?;
+        let timeout_ms = self.node.shutdown_timeout_ms;
+        ensure((1..=SHUTDOWN_TIMEOUT_MS_MAX).contains(&timeout_ms), || {
+            format!(
+                "`node.shutdown_timeout_ms` is {timeout_ms}, must be 1 to {SHUTDOWN_TIMEOUT_MS_MAX}"
+            )
         })?;
         ensure(1 <= *id, || "`cluster.id` is 0, must be at least 1".to_owned())?;
         ensure((1..=SHARD_COUNT_MAX).contains(shards), || {

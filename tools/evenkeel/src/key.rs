@@ -8,6 +8,7 @@ use evenkeel_engine::disk::{DirectoryState, directory_state, open_disk};
 use evenkeel_engine::inspect::superblocks;
 use evenkeel_engine::keys::KeyId;
 use evenkeel_engine::{Engine, EngineError};
+use evenkeel_node::config::SaveFile;
 use evenkeel_runtime::block_on;
 
 use crate::arguments::KeyCommand;
@@ -98,6 +99,10 @@ fn rotate(dir: &Path, old: &Path, new: &Path) -> Result<(), Failure> {
     rotated.map_err(|error| to_failure(&error))?;
     // The disk tier has its own data key, which the old root key can decrypt.
     block_on(serve::discard_cache(dir))?;
+    // So has the save file.
+    serve::SavedKeys::of(dir).remove().map_err(|error| {
+        Failure::new(Exit::Internal, "cannot remove the file `saved-keys`").because(&error)
+    })?;
     crate::auth::local_copy::rotate_key(dir, old, new)?;
     let text = format!(
         "{}: now encrypted with root key {new_id}; root key {old_id} is no longer valid\n\

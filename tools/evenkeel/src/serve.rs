@@ -6,7 +6,7 @@ use std::os::linux::net::SocketAddrExt;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::path::Path;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ use evenkeel_gateway::limits::Limits;
 use evenkeel_node::api::SHARED_NAME;
 use evenkeel_node::config::{
     CacheDisk, ClusterConfig, ClusterMode, HISTORY_MAX, Member, NodeConfig, PipelineOrdering,
-    RETAINED_MAX, StartOptions,
+    RETAINED_MAX, StartOptions, WarmRestartOptions,
 };
 use evenkeel_node::error::NodeError;
 use evenkeel_node::node::Node;
@@ -32,6 +32,7 @@ pub(crate) use self::keyspaces::difference_warning;
 use self::logging::Logger;
 pub(crate) use self::preflight::check;
 use self::reload::Reloader;
+pub(crate) use self::save_file::SavedKeys;
 use self::tls::Certificates;
 use crate::arguments::ServeArguments;
 use crate::config::{ByteSize, Compression, Config, DiskIo, Mode, PipelineOrder, Sources};
@@ -49,12 +50,15 @@ mod listeners;
 mod logging;
 mod preflight;
 mod reload;
+mod save_file;
 mod tls;
 
 /// How long a stopping node waits for other nodes to take over the shards it leads.
 const DRAIN_MAX: Duration = Duration::from_secs(10);
 /// How long a new node keeps its client ports closed until `shared` has its declared settings.
 const DECLARATION_WAIT_MAX: Duration = Duration::from_secs(10);
+/// How long a node with saved keys of local keyspaces keeps its client ports closed until it has a quorum.
+const CONFIRMATION_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// Approximate number of segments in a size-limited log. A few segments are always open or
 /// reserved, so smaller segments leave more of the limit for garbage to accumulate before
@@ -98,14 +102,8 @@ async fn serve(config: &Config, reloader: Reloader, until_stdin_ends: bool) -> R
     }
     let was_empty = crate::inspect::identity(&config.node.dir).is_ok_and(|found| found.is_none());
     let mut stop_requested = pin!(wait_for_stop_request(until_stdin_ends));
-    let running =
-        match either(stop_requested.as_mut(), start(config, encryption, &certificates, was_empty))
-            .await
-        {
-            // No request was served yet, so there is nothing to transfer or flush.
-            Either::Left(_) => return Ok(()),
-            Either::Right(running) => running?,
-        };
+    let started = start(config, encryption, &certificates, was_empty, stop_requested.as_mut());
+    let Some(running) = started.await? else { return Ok(()) };
     let Config { node, listen, cluster, .. } = config;
     info!(
         node = node.name, cluster = cluster.id, resp = %listen.resp, peer = %listen.peer,
@@ -189,16 +187,53 @@ struct Running {
     gateway: Gateway<Node>,
 }
 
+/// Returns `None` if a stop was requested first.
 async fn start(
     config: &Config,
     encryption: Option<Encryption>,
     certificates: &Certificates,
     was_empty: bool,
-) -> Result<Running, Failure> {
+    mut stop_requested: Pin<&mut impl Future<Output = Stop>>,
+) -> Result<Option<Running>, Failure> {
     // The connection limit depends on the number of log files, so take it before the node adds any.
     let gateway_config = gateway_config(config);
     let mut security = listeners::security_options(config)?;
     security.tls = certificates.listeners();
+    let starting = start_node(config, encryption, certificates);
+    // No request was served yet, so there is nothing to transfer or flush.
+    let Either::Right(node) = either(stop_requested.as_mut(), starting).await else {
+        return Ok(None);
+    };
+    let node = node?;
+    let open_ports = async {
+        if was_empty && config.keyspaces.declared.0.contains_key(SHARED_NAME) {
+            // Before any client can write to a keyspace that may be replaced.
+            let declared = Box::pin(keyspaces::declare_shared(&node, config));
+            let _or_later = timeout(DECLARATION_WAIT_MAX, declared).await;
+        }
+        let _or_colder = timeout(CONFIRMATION_WAIT_MAX, node.wait_for_saved_keys()).await;
+        listeners::start(config, &node, gateway_config, security).await
+    };
+    let ended = match either(stop_requested, open_ports).await {
+        Either::Right(Ok(gateway)) => {
+            gateway.report_process(evenkeel_gateway::process::usage);
+            gateway.report_allocator("mimalloc");
+            gateway.report_memory_limit(memory_limit::limit_bytes());
+            return Ok(Some(Running { node, gateway }));
+        }
+        Either::Right(Err(failure)) => Err(failure),
+        Either::Left(_) => Ok(None),
+    };
+    // The node has removed its save file, so only a clean stop keeps those keys.
+    either(process::terminated(), node.stop()).await;
+    ended
+}
+
+async fn start_node(
+    config: &Config,
+    encryption: Option<Encryption>,
+    certificates: &Certificates,
+) -> Result<Rc<Node>, Failure> {
     let disk = open_disk_with(&config.node.dir, config.storage.io.into())
         .map_err(|error| disk_failure(config, &error))?;
     let mut options = StartOptions::default();
@@ -209,6 +244,11 @@ async fn start(
     options.default_when_full = config.keyspaces.default.when_full.into();
     options.cache_policy = Some(config.keyspaces.cache.eviction.policy());
     options.memory_pool_bytes = config.memory_pool_bytes();
+    options.warm_restart = Some(WarmRestartOptions {
+        file: Box::new(SavedKeys::of(&config.node.dir)),
+        is_enabled: config.node.warm_restart,
+        shutdown_timeout: Duration::from_millis(config.node.shutdown_timeout_ms),
+    });
     options.profile = config.node.profile();
     options.join.clone_from(&config.cluster.join);
     options.added_nodes.clone_from(&config.cluster.added_nodes);
@@ -226,16 +266,7 @@ async fn start(
     if config.keyspaces.cache.disk_max.0 == 0 {
         discard_cache(&config.node.dir).await?;
     }
-    if was_empty && config.keyspaces.declared.0.contains_key(SHARED_NAME) {
-        // Before any client can write to a keyspace that may be replaced.
-        let _or_later =
-            timeout(DECLARATION_WAIT_MAX, Box::pin(keyspaces::declare_shared(&node, config))).await;
-    }
-    let gateway = listeners::start(config, &node, gateway_config, security).await?;
-    gateway.report_process(evenkeel_gateway::process::usage);
-    gateway.report_allocator("mimalloc");
-    gateway.report_memory_limit(memory_limit::limit_bytes());
-    Ok(Running { node, gateway })
+    Ok(node)
 }
 
 impl Running {

@@ -42,7 +42,7 @@ const READY_POLL_INTERVAL: Duration = Duration::from_millis(50);
 const READY_US_MAX: u64 = 60_000_000;
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 const WATCH_INTERVAL: Duration = Duration::from_millis(100);
-const STOP_US_MAX: u64 = 30_000_000;
+const STOP_US_MAX: u64 = 55_000_000;
 /// The lowest default of `node.memory_max`.
 const MEMORY_MIB_MIN: u64 = 256;
 

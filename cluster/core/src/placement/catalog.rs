@@ -109,6 +109,9 @@ pub const VERSION_SETTINGS: u32 = 5;
 /// The first cluster version whose nodes send their clients' commands to `MONITOR`.
 #[doc(hidden)]
 pub const VERSION_MONITOR: u32 = 5;
+/// The first cluster version whose nodes keep their in-memory keyspaces through a planned restart.
+#[doc(hidden)]
+pub const VERSION_WARM_RESTARTS: u32 = 5;
 /// The highest cluster version that this release supports.
 pub const VERSION_SUPPORTED: u32 = 5;
 
@@ -255,8 +258,8 @@ pub struct Primary {
     pub run_id: u64,
     /// The map epoch at which that process became the primary, or 1 in a new keyspace.
     pub epoch: u64,
-    /// The earlier epoch in which the primary was in sync and whose data it keeps, or 0 if it
-    /// starts empty.
+    /// The earlier epoch in which the primary's node had every write and whose data it keeps, or 0
+    /// if it starts empty.
     pub inherited_epoch: u64,
     /// The other replicas that have every acknowledged write.
     pub in_sync: Configuration,

@@ -24,6 +24,13 @@ const TICKS_PER_HEARTBEAT: u64 = 2;
 /// A process that may still hold a copy is given up after this many failure timeouts.
 const PATIENCE_TIMEOUTS: u64 = 8;
 
+/// A node that has saved its copies is given up after this many times that patience.
+const RESTART_PATIENCES: u64 = 4;
+
+/// In `Heartbeat::suspects`, stands for `Status::has_saved_copies`. No member has this id, and the
+/// released struct can get no further field.
+const SAVED_COPIES: ReplicaId = ReplicaId(0);
+
 /// Requests a lease, grants one, and reports the sender's state.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Heartbeat {
@@ -42,7 +49,8 @@ pub struct Heartbeat {
     /// The sender is shutting down.
     pub is_stopping: bool,
     /// The members that the sender suspects to have failed. It includes itself while it lacks a
-    /// copy for which its map lists it as in sync.
+    /// copy for which its map lists it as in sync. It includes the id 0 while it has restored
+    /// copies, or is stopping and will save its copies.
     pub suspects: Vec<ReplicaId>,
     /// The `Catalog::flush_count` for which the sender has cleared its local keyspaces. Towards a
     /// node that is not in contact with all members, a voter sends the minimum of the live members.
@@ -66,11 +74,13 @@ pub(super) struct Status {
     pub(super) map_epoch: u64,
     /// A quorum suspects it, or it is not a member.
     pub(super) has_failed: bool,
-    /// It has failed so recently that its process may only be paused or cut off.
+    /// It has failed so recently that its process may only be paused, cut off or restarting.
     pub(super) may_return: bool,
     pub(super) is_stopping: bool,
     /// See `Leases::lacks_copies`.
     pub(super) lacks_copies: bool,
+    /// It has copies from its previous process, or is stopping and will save its copies.
+    pub(super) has_saved_copies: bool,
     /// It has a lease, grants this node one, and is not stopping.
     pub(super) is_available: bool,
 }
@@ -82,6 +92,10 @@ pub(super) struct Leases {
     /// Leases that the node's previous process granted have expired at this time.
     old_grants_until: Micros,
     is_started: bool,
+    /// This process has restored copies, so members that it has not heard yet may be loading theirs.
+    is_planned_start: bool,
+    has_restored_copies: bool,
+    will_save: bool,
     contacts: Contacts,
     /// The other members, and former members that may still have a lease from this node.
     peers: BTreeMap<ReplicaId, Peer>,
@@ -116,6 +130,9 @@ impl Leases {
             timing,
             old_grants_until: now.plus(duration(&timing)),
             is_started: false,
+            is_planned_start: false,
+            has_restored_copies: false,
+            will_save: false,
             contacts: Contacts::default(),
             flushed_everywhere: 0,
             peers: BTreeMap::new(),
@@ -170,9 +187,32 @@ impl Leases {
         self.announce(now, effects);
     }
 
-    pub(super) fn stop(&mut self, now: Micros, effects: &mut Vec<Effect>) {
-        self.own.is_stopping = true;
+    pub(super) fn is_started(&self) -> bool {
+        self.is_started
+    }
+
+    pub(super) fn stop(&mut self, will_save: bool, now: Micros, effects: &mut Vec<Effect>) {
+        (self.own.is_stopping, self.will_save) = (true, will_save);
         self.announce(now, effects);
+    }
+
+    pub(super) fn will_save(&self) -> bool {
+        self.will_save
+    }
+
+    /// Returns whether a quorum of the voters is neither stopping nor failed.
+    pub(super) fn has_remaining_quorum(&self, now: Micros) -> bool {
+        let remains = |node| !self.is_stopping(node) && !self.has_failed(node, now);
+        self.contacts.of_quorum(|node| remains(node).into()) == 1
+    }
+
+    pub(super) fn expect_planned_start(&mut self) {
+        self.is_planned_start = true;
+    }
+
+    /// Takes effect with the next `announce`.
+    pub(super) fn set_has_restored_copies(&mut self, has_restored_copies: bool) {
+        self.has_restored_copies = has_restored_copies;
     }
 
     pub(super) fn set_flush_count(&mut self, count: u64, now: Micros, effects: &mut Vec<Effect>) {
@@ -255,6 +295,9 @@ impl Leases {
         let lacks_copies = self.lacks_copies(self.me.node);
         self.own.suspects =
             self.contacts.peers().filter(|node| self.is_suspect(*node, now)).collect();
+        let has_saved_copies =
+            if self.own.is_stopping { self.will_save } else { self.has_restored_copies };
+        self.own.suspects.extend(has_saved_copies.then_some(SAVED_COPIES));
         self.set_lacks_copies(lacks_copies);
         if self.own == self.announced {
             return false;
@@ -345,13 +388,18 @@ impl Leases {
         }
         let has_failed = self.has_failed(node, now);
         let is_reachable = self.peers.get(&node).is_none_or(|peer| now < peer.lease_until);
+        let has_saved_copies = latest.suspects.contains(&SAVED_COPIES);
+        let is_restarting =
+            latest.is_stopping && has_saved_copies || latest.run_id == 0 && self.is_planned_start;
+        let patience = self.patience().0 * if is_restarting { RESTART_PATIENCES } else { 1 };
         Status {
             run_id: latest.run_id,
             map_epoch: latest.map_epoch,
             has_failed,
             may_return: has_failed
-                && !latest.is_stopping
-                && !self.is_silent_for(node, self.patience(), now),
+                && (is_restarting || !latest.is_stopping)
+                && !self.is_silent_for(node, Micros(patience), now),
+            has_saved_copies,
             is_stopping: latest.is_stopping,
             lacks_copies: self.lacks_copies(node),
             is_available: is_reachable && latest.has_lease && !latest.is_stopping,

@@ -53,6 +53,9 @@ impl Replicator {
         if !self.leases.holds(now) || self.review.is_settled && members == self.review.members {
             return;
         }
+        if self.stops_with_cluster(now) {
+            return;
+        }
         self.review.members = members;
         self.add_substitutes();
         let refilling = self.advance_followers(effects);

@@ -37,6 +37,7 @@ impl Replicator {
             self.adopt_shard(id, shard, effects);
         }
         self.copies.retain(|id, _| map.catalog().shard(*id).is_some());
+        self.retain_restored();
         self.report_missing_copies();
         self.streams.on_map(map.epoch(), now);
         self.commit(effects);
@@ -62,7 +63,9 @@ impl Replicator {
                 } else {
                     self.leases.is_suspect(node, now)
                 };
-                if is_given_up || knows && status.lacks_copies {
+                // A restored copy has neither receipts nor intents.
+                let is_incomplete = status.lacks_copies || status.has_saved_copies;
+                if is_given_up || knows && is_incomplete {
                     follower.progress = Progress::Idle;
                 } else if knows {
                     self.streams.open(Process { node, run_id: status.run_id });
@@ -77,8 +80,14 @@ impl Replicator {
     pub(super) fn report_missing_copies(&mut self) {
         let primaries = self.primaries_of_missing_copies();
         Probe::ListedCopyMissing.reach_if(|| !primaries.is_empty());
-        self.leases.set_lacks_copies(!primaries.is_empty());
+        self.report_copies(!primaries.is_empty());
         primaries.into_iter().for_each(|node| self.streams.reject_next_batch(node));
+    }
+
+    /// Sets what the heartbeats say about this node's copies.
+    pub(super) fn report_copies(&mut self, has_missing_copies: bool) {
+        self.leases.set_has_restored_copies(!self.restored.is_empty());
+        self.leases.set_lacks_copies(has_missing_copies || self.restored.lacks_keys());
     }
 
     pub(super) fn primaries_of_missing_copies(&self) -> BTreeSet<ReplicaId> {
@@ -93,9 +102,13 @@ impl Replicator {
         let (me, is_primary) = (self.me.node, self.me.is(primary));
         // A stopping primary may use any node as a replica.
         let is_stopping = self.leases.is_stopping(primary.node);
-        if let Some((_, epoch)) = self.copies.remove(&id) {
+        if let Some(copy @ (_, epoch)) = self.copies.remove(&id) {
             let is_replica = epoch == primary.epoch && (shard.replicas.contains(me) || is_stopping);
-            if is_replica || primary.in_sync.contains(me) {
+            let is_kept = match self.restored.contains(id) {
+                true => self.counts_restored_copy(primary, copy),
+                false => is_replica || primary.in_sync.contains(me),
+            };
+            if is_kept {
                 self.copies.insert(id, (Process::of(primary), primary.epoch));
             } else if !is_primary || primary.inherited_epoch == 0 {
                 effects.push(Effect::Discard(id));

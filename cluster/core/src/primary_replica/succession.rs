@@ -8,6 +8,7 @@ use super::leases::Status;
 use crate::consensus::{Configuration, ReplicaId};
 use crate::placement::PlacementMap;
 use crate::placement::catalog::{Primary, Shard, ShardId, VERSION_CACHE, VERSION_ONE_FAILURE};
+use crate::planted::PlantedBug;
 use crate::probes::Probe;
 
 /// The members of the cluster, as one node sees them.
@@ -47,6 +48,10 @@ impl Members {
         if !status.has_failed && !has_restarted {
             return None;
         }
+        let has_restored = self.has_restored(old);
+        if has_restored && !status.lacks_copies {
+            return status.is_available.then(|| self.appoint(old.node, old));
+        }
         if VERSION_ONE_FAILURE <= self.version && self.awaits_copy(old, has_restarted) {
             return None;
         }
@@ -58,8 +63,9 @@ impl Members {
         {
             return Some(self.appoint(*node, old));
         }
-        let is_preferred: [&dyn Fn(ReplicaId) -> bool; 5] = [
+        let is_preferred: [&dyn Fn(ReplicaId) -> bool; 6] = [
             &|node| old.in_sync.contains(node) && !self.status(node).lacks_copies,
+            &|node| node == old.node && has_restored,
             &|node| old.in_sync.contains(node),
             &|node| node == old.node && replicas.contains(node),
             &|node| replicas.contains(node),
@@ -82,10 +88,28 @@ impl Members {
     /// Returns whether a successor would start empty, although a process with a copy may still be running.
     fn awaits_copy(&self, old: &Primary, has_restarted: bool) -> bool {
         let mut replicas = old.in_sync.voters.iter().map(|node| self.status(*node));
-        let primary_may_return =
-            old.run_id != 0 && !has_restarted && self.status(old.node).may_return;
-        replicas.clone().all(|status| status.has_failed)
+        let primary = self.status(old.node);
+        let primary_may_return = match has_restarted {
+            true => {
+                let is_leaving = primary.is_stopping && !primary.has_failed;
+                primary.has_saved_copies && (primary.may_return || is_leaving)
+            }
+            false => old.run_id != 0 && primary.may_return,
+        };
+        replicas.clone().all(|status| status.has_failed || status.lacks_copies)
             && (primary_may_return || replicas.any(|status| status.may_return))
+    }
+
+    /// Returns whether the node of a former primary is running again, with the copy that it has saved.
+    fn has_restored(&self, old: &Primary) -> bool {
+        let status = self.status(old.node);
+        let has_restarted = old.epoch <= status.map_epoch && status.run_id != old.run_id;
+        let is_running = !status.has_failed && !status.is_stopping;
+        has_restarted
+            && is_running
+            && old.run_id != 0
+            && status.has_saved_copies
+            && !PlantedBug::SavedCopyIgnored.is_planted()
     }
 
     /// Returns the entry of an available primary without its failed replicas, if it has any.
@@ -119,8 +143,9 @@ impl Members {
 
     /// Returns the map entry that makes `node` the successor of `old`.
     pub(super) fn appoint(&self, node: ReplicaId, old: &Primary) -> Primary {
-        Probe::LastCopyLost.reach_if(|| old.run_id != 0 && !old.in_sync.contains(node));
-        let keeps_data = old.in_sync.contains(node) || planted(Bug::OutOfSyncReplicaPromoted);
+        let has_copy = old.in_sync.contains(node) || node == old.node && self.has_restored(old);
+        Probe::LastCopyLost.reach_if(|| old.run_id != 0 && !has_copy);
+        let keeps_data = has_copy || planted(Bug::OutOfSyncReplicaPromoted);
         Primary {
             node,
             run_id: self.status(node).run_id,

@@ -47,6 +47,7 @@ mod all_keys;
 mod disk_tier;
 mod keyspaces;
 mod leases;
+mod saved_keys;
 mod table_writes;
 mod transactions;
 mod view;
@@ -66,6 +67,8 @@ pub(crate) struct LocalCache {
     expiry_limit_ms: Cell<Option<u64>>,
     /// The memory pool may soon evict keys, however far the store is from its budget.
     is_pool_short: Cell<bool>,
+    /// The keys are from the save file, and a `FLUSHALL` may have removed them since.
+    is_unconfirmed: Cell<bool>,
     store: RefCell<Store>,
     leases: RefCell<Leases>,
     /// The version of the latest write.
@@ -123,16 +126,7 @@ impl LocalCache {
         settings: KeyspaceSettings,
         feed: &Rc<ChangeFeed>,
     ) -> Rc<LocalCache> {
-        let mut store = Store::new(StoreOptions {
-            tier: Tier::MemoryOnly,
-            memory_bytes_max: context.settings().memory_bytes_max(&settings),
-            eviction: settings.eviction.eviction(),
-            slot_of: slots::slot,
-        });
-        store.set_eviction_policy(settings.eviction);
-        if settings.is_ordered {
-            store.enable_ordered_index();
-        }
+        let mut store = new_store(context, &settings);
         let disk_tier = Rc::default();
         store.set_removal_listener(removal_listener(
             number,
@@ -147,6 +141,7 @@ impl LocalCache {
 
             expiry_limit_ms: Cell::default(),
             is_pool_short: Cell::default(),
+            is_unconfirmed: Cell::default(),
             store: RefCell::new(store),
             leases: RefCell::default(),
             last_version: Cell::default(),
@@ -195,6 +190,7 @@ impl LocalCache {
         order: &PipelineOrder,
         take: impl FnOnce(Option<&[u8]>) -> T,
     ) -> Option<T> {
+        self.discard_unconfirmed();
         if self.disk_tier.blocks_read(order) {
             return None;
         }
@@ -207,6 +203,7 @@ impl LocalCache {
     /// Fast path for a `SET` without options. Returns `false` if nothing was written and the caller
     /// must use `execute_command`.
     pub(crate) fn cache_set(&self, key: &[u8], value: &[u8], order: &PipelineOrder) -> bool {
+        self.discard_unconfirmed();
         let is_accepted = self.accepts(key, value) && !self.disk_tier.blocks_write(key, order);
         if is_accepted {
             self.disk_tier.record_change(key);
@@ -333,6 +330,7 @@ impl LocalCache {
         keys: &[Bytes],
         order: &PipelineOrder,
     ) -> Vec<u64> {
+        self.discard_unconfirmed();
         let _permit = match order.enter(Kind::Read, Slots::None) {
             Entry::Later(receiver) => receiver.await.ok(),
             Entry::Now(permit) => Some(permit),
@@ -498,6 +496,20 @@ impl LocalCache {
         self.last_version.set(version);
         version
     }
+}
+
+fn new_store(context: &NodeContext, settings: &KeyspaceSettings) -> Store {
+    let mut store = Store::new(StoreOptions {
+        tier: Tier::MemoryOnly,
+        memory_bytes_max: context.settings().memory_bytes_max(settings),
+        eviction: settings.eviction.eviction(),
+        slot_of: slots::slot,
+    });
+    store.set_eviction_policy(settings.eviction);
+    if settings.is_ordered {
+        store.enable_ordered_index();
+    }
+    store
 }
 
 fn remove_if_expired(store: &mut Store, key: &[u8]) {

@@ -1,5 +1,6 @@
 //! The configuration of a node and its cluster. `Node::start` validates it.
 
+use std::io::{self, Read, Write};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -112,6 +113,32 @@ pub struct StartOptions {
     pub default_policy: Option<EvictionPolicy>,
     /// What `default` does when it is full.
     pub default_when_full: WhenFull,
+    /// Without it, the in-memory keyspaces start empty.
+    #[doc(hidden)]
+    pub warm_restart: Option<WarmRestartOptions>,
+}
+
+/// How a node keeps its in-memory keyspaces through a planned restart.
+#[doc(hidden)]
+pub struct WarmRestartOptions {
+    pub file: Box<dyn SaveFile>,
+    /// If false, the node saves and loads no keyspace, and removes a file that it finds.
+    pub is_enabled: bool,
+    /// Saving ends this long after the shutdown has begun.
+    pub shutdown_timeout: Duration,
+}
+
+/// The place of a node's save file. Calls may block, because the node serves no request meanwhile.
+#[doc(hidden)]
+pub trait SaveFile {
+    /// Returns the file's content and its `Stamp::file_id`, or `None` if there is no file.
+    fn open(&self) -> io::Result<Option<(Box<dyn Read>, u64)>>;
+
+    /// Creates an empty file, and returns it with its `Stamp::file_id`. `flush` makes it durable.
+    fn create(&self) -> io::Result<(Box<dyn Write>, u64)>;
+
+    /// Removes the file, if there is one.
+    fn remove(&self) -> io::Result<()>;
 }
 
 /// Which pipelined reads and writes of a connection wait for each other.

@@ -2,6 +2,7 @@
 
 use evenkeel_core::placement::catalog::{
     VERSION_BULK_WORK, VERSION_FOLDS, VERSION_ONE_FAILURE, VERSION_RUNS, VERSION_SETTINGS,
+    VERSION_WARM_RESTARTS,
 };
 
 /// A feature that needs a cluster version.
@@ -43,6 +44,8 @@ pub(crate) enum Feature {
     SubscriptionsInParts,
     /// A key's leader queues the blocked clients of all nodes.
     WaitQueues,
+    /// A stopping node saves its in-memory keyspaces.
+    WarmRestarts,
     /// A primary sends a large write to its replicas in parts.
     WritesInParts,
 }
@@ -69,6 +72,7 @@ impl Feature {
                 VERSION_ONE_FAILURE
             }
             Feature::Runs => VERSION_RUNS,
+            Feature::WarmRestarts => VERSION_WARM_RESTARTS,
         }
     }
 }

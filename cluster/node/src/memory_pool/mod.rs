@@ -97,6 +97,14 @@ impl MemoryPool {
         }
     }
 
+    /// Does the work of `tick` and of the task, for a node that is loading keys and has no tasks yet.
+    pub(crate) fn enforce(&self) {
+        self.tick();
+        if let Some((members, division)) = self.survey() {
+            self.shrink_step(members, division);
+        }
+    }
+
     /// Starts the task that evicts, if the node has a limit.
     pub(crate) fn start_task(self: &Rc<Self>) {
         if self.context.settings().pool_bytes().is_some() {

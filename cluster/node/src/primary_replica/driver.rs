@@ -23,6 +23,9 @@ impl PrimaryReplica {
     /// Handles a frame from the member `name`.
     pub(crate) fn receive(&self, from: ReplicaId, name: &str, message: Message) {
         let host = &*self.host;
+        if host.context.is_closing() {
+            return; // The keys may have been saved, so no further write may be acknowledged.
+        }
         host.refresh();
         match message {
             Message::Heartbeat(heartbeat) => {

@@ -32,6 +32,8 @@ pub(crate) struct FlushAll {
     cache: Rc<LocalCache>,
     /// The flush count for which `cache` has been cleared or is being cleared.
     flush_count: Cell<u64>,
+    /// The flush count for which that is complete.
+    cleared_count: Cell<u64>,
 }
 
 impl FlushAll {
@@ -49,6 +51,7 @@ impl FlushAll {
             proposer: Rc::clone(proposer),
             cache: Rc::clone(cache),
             flush_count: Cell::new(flush_count),
+            cleared_count: Cell::new(flush_count),
         })
     }
 
@@ -97,9 +100,15 @@ impl FlushAll {
             let this = Rc::clone(self);
             drop(runtime::spawn(async move {
                 this.cache.flushdb().await;
+                this.cleared_count.set(count);
                 this.host.step(Input::LocalKeyspacesCleared(count));
             }));
         }
+    }
+
+    /// Returns whether `cache` has been cleared for every `FLUSHALL` that the map records.
+    pub(crate) fn has_cleared_cache(&self) -> bool {
+        self.host.placement.map().catalog().flush_count() <= self.cleared_count.get()
     }
 
     /// Increments the map's flush count, and returns the new value.

@@ -10,7 +10,7 @@ use evenkeel_core::placement::catalog::{
     CatalogCommand, Change, KeyspaceId, Mode, Primary, Shard, ShardId, VERSION_CACHE,
 };
 use evenkeel_core::placement::slots;
-use evenkeel_core::primary_replica::{Effect, Input, Process, Replicator, Round};
+use evenkeel_core::primary_replica::{Effect, Input, Process, Replicator, Round, SavedCopies};
 use evenkeel_engine::store::Hint;
 use evenkeel_runtime as runtime;
 
@@ -94,8 +94,37 @@ impl Host {
     }
 
     /// Starts to hand this node's shards over, for a shutdown.
-    pub(crate) fn begin_stop(&self) {
-        self.step(Input::Stop);
+    pub(crate) fn begin_stop(&self, will_save: bool) {
+        self.step(if will_save { Input::StopAndSave } else { Input::Stop });
+    }
+
+    /// Deletes the keys that prepared transactions write, whose outcome the next process will not
+    /// learn. Returns the copies to save.
+    pub(crate) fn prepare_save(&self) -> SavedCopies {
+        self.refresh();
+        for keyspace in self.keyspaces.borrow().values() {
+            for key in keyspace.intents().written_keys() {
+                ProtocolEvent::KeyInDoubt(&key).emit();
+                keyspace.cache().store_mut().remove(slots::slot(&key), &key);
+            }
+        }
+        self.core.borrow().saved_copies()
+    }
+
+    /// Tells the core whose keys have been loaded into the stores.
+    pub(crate) fn restore_copies(&self, saved: &SavedCopies) {
+        self.refresh();
+        self.step(Input::Restored(saved));
+    }
+
+    /// Returns whether the map has every change that was committed before this process started.
+    pub(crate) fn has_confirmed_map(&self) -> bool {
+        self.core.borrow().has_confirmed_map()
+    }
+
+    /// Returns whether a keyspace exists and has the mode `primary-replica`.
+    pub(crate) fn replicates(&self, id: KeyspaceId) -> bool {
+        self.keyspace(id).is_some()
     }
 
     /// Returns whether a shutdown should wait for a handover.
@@ -114,9 +143,10 @@ impl Host {
         !self.refills.borrow().is_empty()
     }
 
-    /// Returns this process if it has a copy of a shard.
+    /// Returns this process if it has a copy of a shard that can receive writes.
     pub(crate) fn holder(&self, id: ShardId) -> Option<Process> {
-        self.core.borrow().holds(id).then_some(self.me)
+        let core = self.core.borrow();
+        (core.holds(id) && !core.is_restored(id) && !self.context.is_closing()).then_some(self.me)
     }
 
     /// See `Node::cached_items`.
@@ -129,7 +159,7 @@ impl Host {
         let core = self.core.borrow();
         let is_listed =
             |it: &Primary| Process::of(it) == self.me || it.in_sync.contains(self.me.node);
-        core.holds(id) && core.primary_of(id).is_some_and(is_listed)
+        self.holder(id).is_some() && core.primary_of(id).is_some_and(is_listed)
     }
 
     /// Returns a shard's primary, if its process is running.

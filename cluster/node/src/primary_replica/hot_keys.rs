@@ -14,7 +14,7 @@ use super::refill::WINDOW_BYTES;
 use crate::context::now;
 
 /// S3-FIFO keeps a new key if it is read this often.
-pub(super) const TOUCH_COUNT: u8 = 2;
+pub(crate) const TOUCH_COUNT: u8 = 2;
 /// A new key stays in the small queue of S3-FIFO for about three periods.
 const PERIODS_PER_BUDGET: u64 = 32;
 /// A hot key's value is sent again once in this many periods, because a replica may have evicted it.

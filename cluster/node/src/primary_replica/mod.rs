@@ -30,6 +30,7 @@ use self::dispatch::Dispatcher;
 use self::flush_all::FlushAll;
 use self::forward::RemotePrimaries;
 use self::host::Host;
+pub(crate) use self::hot_keys::TOUCH_COUNT;
 use self::primary::Executor;
 use self::proposals::Proposer;
 use self::serve::Server;

@@ -31,6 +31,7 @@ use crate::router::{ForwardServer, GroupClient, ReplySizes, Router};
 use crate::snapshot::{Backups, CatchUp, SnapshotReceiver, SnapshotSender};
 use crate::storage::{KeySpill, Quota, Storage};
 use crate::transport::{Forwarder, Peers};
+use crate::warm_restart::WarmRestart;
 
 pub use self::durable_state::{GroupState, NodeState};
 #[doc(hidden)]
@@ -104,6 +105,7 @@ pub struct Node {
     pub(crate) client: Rc<GroupClient>,
     pub(crate) router: Rc<Router>,
     pub(crate) primary_replica: Rc<PrimaryReplica>,
+    warm_restart: Rc<WarmRestart>,
     runs: runs::Runs,
     pub(crate) multi_master: Rc<MultiMaster>,
     pub(crate) loader: Rc<Loader>,
@@ -148,10 +150,11 @@ impl Node {
     pub async fn drain(self: &Rc<Node>, limit: Duration) {
         self.announce_stop();
         self.context.begin_stop();
+        let will_save = self.warm_restart.begin_stop();
         if self.placement.map().nodes().len() == 1 {
             return;
         }
-        self.primary_replica.host.begin_stop();
+        self.primary_replica.host.begin_stop(will_save);
         let after = |time: Duration| runtime::clock::monotonic_us() + time.as_micros() as u64;
         let (mut deadline, deadline_max) = (after(limit), after(4 * limit));
         while runtime::clock::monotonic_us() < deadline {
@@ -177,17 +180,32 @@ impl Node {
         }
     }
 
+    /// Returns once commands in local keyspaces would find the keys that the node has loaded. That
+    /// needs a quorum.
+    #[doc(hidden)]
+    pub async fn wait_for_saved_keys(&self) {
+        self.warm_restart.wait_for_confirmation().await;
+    }
+
     /// Flushes the log and marks it as cleanly closed. The process must exit afterwards.
     ///
     /// Returns `false` if the disk did not respond in time. Waiting for the disk may then block
     /// forever.
     pub async fn stop(self: &Rc<Node>) -> bool {
         self.context.begin_stop();
+        self.warm_restart.begin_stop();
         self.primary_replica.coordinator.stop().await;
         self.peers.stop();
+        if self.warm_restart.has_keys_to_save() {
+            // They are loaded before the node has a quorum, and need their keyspaces and budgets.
+            self.groups.append_placement_commit();
+        }
         let closed = self.storage.close();
         let in_time = runtime::timeout(Duration::from_secs(5), closed).await.is_ok();
         self.cache.close().await;
+        if in_time {
+            self.warm_restart.save().await;
+        }
         in_time
     }
 }

@@ -133,20 +133,28 @@ impl Node {
         if let Some(cache_disk) = options.cache_disk {
             node.cache.open_disk_tier(cache_disk).await.map_err(NodeError::CacheDisk)?;
         }
+        if let Some(warm_restart) = options.warm_restart {
+            node.warm_restart.load(warm_restart).await;
+        }
         node.memory_pool.tick();
         listener_state.set_phase(Phase::Running(Rc::clone(&node)));
-        if node.context.config().engine.serve_with_holes {
-            node.spawn_background_tasks(Vec::new());
-            node.loader.load_all().await;
-            node.paxos_keyspaces.reconcile(); // The record that opened a key range may be lost.
-            node.log_repair.accept_data_loss(&damaged).await;
-        } else {
-            node.spawn_background_tasks(damaged);
-        }
+        node.start_tasks(damaged).await;
         if !options.without_rebalancer {
             node.rebalancer.start_tasks();
         }
         Ok(node)
+    }
+
+    /// Spawns the background tasks, which repair the corrupt ranges unless their loss is accepted.
+    async fn start_tasks(self: &Rc<Node>, damaged: Vec<DamagedRange>) {
+        if self.context.config().engine.serve_with_holes {
+            self.spawn_background_tasks(Vec::new());
+            self.loader.load_all().await;
+            self.paxos_keyspaces.reconcile(); // The record that opened a key range may be lost.
+            self.log_repair.accept_data_loss(&damaged).await;
+        } else {
+            self.spawn_background_tasks(damaged);
+        }
     }
 
     fn configure_default(&self, policy: Option<EvictionPolicy>, when_full: WhenFull) {

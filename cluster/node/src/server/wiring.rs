@@ -35,6 +35,7 @@ use crate::server::startup::StartupState;
 use crate::snapshot::{Backups, CatchUp, SnapshotReceiver, SnapshotSender};
 use crate::storage::{KeySpill, Loading, Quota, Storage};
 use crate::transport::{Forwarder, NodeIdentity, Peers, Security};
+use crate::warm_restart::WarmRestart;
 
 /// Builds a node from what its data directory holds. Nothing runs yet.
 #[expect(clippy::too_many_lines, reason = "one statement for each module")]
@@ -146,6 +147,14 @@ pub(super) fn assemble(
         &groups,
         &client,
     );
+    let warm_restart = WarmRestart::new(
+        &context,
+        &storage,
+        &placement,
+        &memory_keyspaces,
+        &memory_pool,
+        &primary_replica,
+    );
     let multi_master =
         MultiMaster::new(&context, &storage, &quota, &spill, &peers, &placement, &groups, &client);
     let pending_shards = PendingShards::new(recovered, page_segments);
@@ -245,6 +254,7 @@ pub(super) fn assemble(
         client,
         router,
         primary_replica,
+        warm_restart,
         runs: Default::default(),
         multi_master,
         loader,

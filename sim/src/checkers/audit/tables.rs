@@ -53,7 +53,7 @@ const ALLOWANCES: &[(Allowance, &str)] = &[
     (Limited, "Replica.leaves Replica.locks Locks.committed_us Uncommitted.written"),
     (Limited, "MemoryQueues.checked_us Table.counts StateMachine.delete_watermarks"),
     // Settings, statistics and reports.
-    (Limited, "::SettingsTable MemoryPool.old_accesses ::KeySamples"),
+    (Limited, "::SettingsTable ::WarmRestartOptions MemoryPool.old_accesses ::KeySamples"),
     (Limited, "::NodeConfig ::PeerSecurity ::Authenticator ::FirewallOptions ::Acceptors ::Bounds"),
     (Limited, "::RunInfo ::RequestMetrics Metrics.errors ::SlowLog RecentEvents.events ::Watchdog"),
     (Limited, "peer_health::Report report_gossip::Report ConditionTracker.tracked topology::Cache"),

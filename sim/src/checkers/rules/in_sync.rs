@@ -138,8 +138,10 @@ pub(super) fn check_succession(
         };
         world.note_write(|| KeyEvent::new(group_of(id), text(), []));
         let had_copy = |it: &ReplicaId| *it == old.node || old.in_sync.contains(*it);
+        // A restarted primary keeps its data only if it has saved it.
         let is_valid = old.epoch < new.epoch
-            && (new.inherited_epoch != 0) == old.in_sync.contains(new.node)
+            && ((new.inherited_epoch != 0) == old.in_sync.contains(new.node)
+                || new.node == old.node)
             && new.in_sync.voters.iter().all(had_copy);
         require!(
             "successor-was-in-sync",

@@ -103,11 +103,13 @@ pub enum NamedWorkload {
     Eviction,
     /// `Leases` uses `default` instead of a primary-replica keyspace.
     DurableLeases,
+    /// After healing, all nodes stop and return in drawn orders, and the caches must keep their keys.
+    WarmRestart,
 }
 
 /// Each workload in the order of the variants, with its name and the numbers of its clients in a decision
 /// log. No main client has such a number.
-const TABLE: [(NamedWorkload, &str, Range<u32>); 39] = [
+const TABLE: [(NamedWorkload, &str, Range<u32>); 40] = [
     (NamedWorkload::Commands, "commands", 1_000..1_004),
     (NamedWorkload::ManyKeys, "many-keys", 1_010..1_011),
     (NamedWorkload::PrimaryReplica, "primary-replica", 1_020..1_025),
@@ -147,6 +149,7 @@ const TABLE: [(NamedWorkload, &str, Range<u32>); 39] = [
     (NamedWorkload::OneFailure, "one-failure", 0..0),
     (NamedWorkload::Eviction, "eviction", 1_260..1_264),
     (NamedWorkload::DurableLeases, "durable-leases", 0..0),
+    (NamedWorkload::WarmRestart, "warm-restart", 0..0),
 ];
 
 impl NamedWorkload {
@@ -331,6 +334,9 @@ pub(super) fn select(plan: &mut Plan, random: &Random) {
     }
     if 2 < plan.node_count && is_drawn(NamedWorkload::Gossip, 10) {
         knobs.enable(NamedWorkload::Gossip.entry());
+    }
+    if plan.node_count <= 5 && knobs.log_size_max == 0 && is_drawn(NamedWorkload::WarmRestart, 10) {
+        knobs.enable(NamedWorkload::WarmRestart.entry());
     }
     let has_space = MANY_KEYS_BYTES_MIN <= knobs.memory_bytes && knobs.log_size_max == 0;
     if has_space && is_drawn(NamedWorkload::ManyKeys, 2) {

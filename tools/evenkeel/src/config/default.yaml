@@ -30,6 +30,12 @@ node:
   # After a stop signal, report that the node is not ready and keep serving for this long, up to 10
   # minutes. Set it to the time that your load balancer needs to notice.
   shutdown_delay_ms: 0
+  # Save the in-memory keyspaces in the data directory at a clean stop, and load them at the next
+  # start: see docs/operations/warm-restarts.md.
+  warm_restart: true
+  # Saving ends this long after `shutdown_delay_ms` has passed, up to 1 hour. Keep the sum of both
+  # 10 seconds below the stop timeout of the service manager.
+  shutdown_timeout_ms: 45000
 
 listen:
   # Address to listen on for the `evenkeel` command, Redis Cluster clients, and other Redis clients

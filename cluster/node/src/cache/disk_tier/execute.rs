@@ -44,6 +44,7 @@ impl LocalCache {
         command: &Invocation<'_>,
         order: &PipelineOrder,
     ) -> Execution {
+        self.discard_unconfirmed();
         if let Some(AllKeys::Keys { pattern }) = command.over_all_keys()
             && SCANNED_COUNT_MAX < self.store().len()
         {
@@ -71,6 +72,7 @@ impl LocalCache {
         transaction: Transaction,
         order: &PipelineOrder,
     ) -> Execution {
+        self.discard_unconfirmed();
         if transaction.has_scripts() {
             let this = Rc::clone(self);
             return Execution::Pending(Box::pin(async move {

@@ -112,6 +112,14 @@ impl Intents {
         self.held.iter().filter(|(it, _)| it.1 == shard).map(|(_, intent)| intent.keys.len()).sum()
     }
 
+    /// Returns the keys that any intent writes.
+    pub(crate) fn written_keys(&self) -> Vec<Vec<u8>> {
+        let decode = |copy: &IntentCopy| PreparedWrites::decode(copy.encoded.as_slice()).ok();
+        let copies = Vec::from_iter(self.copies.values().filter_map(decode));
+        let all = self.held.values().map(|intent| &intent.writes).chain(&copies);
+        all.flat_map(|writes| writes.part.keys()).map(<[u8]>::to_vec).collect()
+    }
+
     /// Returns one locked key of each of a shard's intents.
     pub(crate) fn first_keys(&self, shard: u16) -> impl Iterator<Item = KeyId> {
         let own = self.held.iter().filter(move |(it, _)| it.1 == shard);

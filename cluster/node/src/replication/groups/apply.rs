@@ -131,6 +131,21 @@ impl Groups {
         self.storage.store_of(group.number).prefetch(hints.into_iter());
     }
 
+    /// Makes the next start recover the current placement map, unless the log is full.
+    pub(crate) fn append_placement_commit(&self) {
+        let group = self.get(PLACEMENT_GROUP);
+        if !self.quota.is_out_of_space() && !self.context.is_closing() {
+            self.append_commit(&group, group.machine.applied);
+        }
+    }
+
+    /// Appends a record that carries a commit index. Otherwise that reaches the disk only with the
+    /// next entry, which may be much later.
+    fn append_commit(&self, group: &Group, commit: LogIndex) {
+        let promised = MetaRecord::Promised(group.core.promised()).encode();
+        self.storage.append(&to_log_record(group.number, commit, &promised));
+    }
+
     fn apply_next(&self, group: &mut Group) {
         let index = group.machine.applied.next();
         let entry = group.core.entry(index).expect("the core retains unapplied entries");
@@ -139,11 +154,9 @@ impl Groups {
         if let Payload::Configuration(voters) = &entry.payload {
             let voters = voters.clone();
             observe(self.context.replica(), group.number, || Fact::Voters { slot: index, voters });
-            // Append a record that carries this commit index. Otherwise it would reach the disk
-            // only with the next entry, which may be much later. After a restart this replica would
-            // then need a quorum of the previous voters, which may be gone permanently.
-            let promised = MetaRecord::Promised(group.core.promised()).encode();
-            self.storage.append(&to_log_record(group.number, index, &promised));
+            // After a restart this replica would otherwise need a quorum of the previous voters,
+            // which may be gone permanently.
+            self.append_commit(group, index);
         }
         let location =
             group.unapplied.remove(index).expect("an entry is appended before it is applied");

@@ -1,0 +1,133 @@
+//! The copies that a stopping process saves, and that the node's next process restores.
+//!
+//! A restored copy is judged like that of a process which was paused: it counts while the map names
+//! its process as the primary, or lists its node as in sync. No write is acknowledged without it in
+//! either case. It receives no writes, so it ends with a promotion, a refill or a discard.
+//!
+//! **Invariant.** The driver restores only what the node's latest process has saved.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::vec::Vec;
+
+use super::{Effect, Process, Replicator};
+use crate::consensus::Micros;
+use crate::placement::catalog::{Primary, ShardId};
+use crate::probes::Probe;
+
+/// What the core needs to know about the saved keys of a process.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct SavedCopies {
+    /// The process that received the copies. The map may have made it a primary without its knowledge.
+    pub run_id: u64,
+    /// The primary and the epoch of each copy.
+    pub copies: BTreeMap<ShardId, (Process, u64)>,
+    /// Some keys are missing, so another node's copy is preferable.
+    pub is_partial: bool,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Restored {
+    /// The copies wait here until the map is confirmed, because an earlier map cannot judge them.
+    pending: Option<SavedCopies>,
+    /// `SavedCopies::run_id`.
+    run_id: u64,
+    is_partial: bool,
+    /// The shards in `Replicator::copies` whose keys are from the previous process.
+    shards: BTreeSet<ShardId>,
+}
+
+impl Restored {
+    pub(super) fn contains(&self, id: ShardId) -> bool {
+        self.shards.contains(&id)
+    }
+
+    /// Returns whether the shard's copy was a restored one.
+    pub(super) fn remove(&mut self, id: ShardId) -> bool {
+        self.shards.remove(&id)
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.shards.is_empty()
+    }
+
+    pub(super) fn lacks_keys(&self) -> bool {
+        self.is_partial && !self.shards.is_empty()
+    }
+}
+
+impl Replicator {
+    /// Returns the copies that are worth saving: those that a failover could choose.
+    #[doc(hidden)]
+    pub fn saved_copies(&self) -> SavedCopies {
+        if let Some(pending) = &self.restored.pending {
+            return pending.clone();
+        }
+        let own = self.primaries.iter().map(|(id, shard)| (*id, (self.me, shard.serving().epoch)));
+        let is_listed = |it: &Primary| it.node == self.me.node || it.in_sync.contains(self.me.node);
+        let others =
+            self.copies.iter().filter(|(id, _)| self.primary_of(**id).is_some_and(is_listed));
+        SavedCopies {
+            run_id: self.me.run_id,
+            copies: own.chain(others.map(|(id, copy)| (*id, *copy))).collect(),
+            is_partial: self.restored.lacks_keys(),
+        }
+    }
+
+    /// Returns whether this node's copy of a shard is still the one that it has restored.
+    #[doc(hidden)]
+    pub fn is_restored(&self, id: ShardId) -> bool {
+        self.restored.contains(id)
+    }
+
+    /// Returns whether `Input::MapConfirmed` has arrived.
+    #[doc(hidden)]
+    pub fn has_confirmed_map(&self) -> bool {
+        self.leases.is_started()
+    }
+
+    pub(super) fn on_restored(&mut self, saved: &SavedCopies) {
+        assert!(!self.leases.is_started(), "copies are restored before the first heartbeat");
+        self.restored.pending = Some(saved.clone());
+        self.leases.expect_planned_start();
+    }
+
+    /// Keeps the restored copies that count in the confirmed map, and discards the others.
+    pub(super) fn judge_restored_copies(&mut self, effects: &mut Vec<Effect>) {
+        let Some(SavedCopies { run_id, copies, is_partial }) = self.restored.pending.take() else {
+            return;
+        };
+        (self.restored.run_id, self.restored.is_partial) = (run_id, is_partial);
+        for (id, copy) in copies {
+            let Some(primary) = self.primary_of(id) else { continue };
+            if self.counts_restored_copy(primary, copy) {
+                Probe::SavedCopyKept.reach();
+                self.copies.insert(id, (Process::of(primary), primary.epoch));
+                self.restored.shards.insert(id);
+            } else {
+                Probe::SavedCopyOutdated.reach();
+                effects.push(Effect::Discard(id));
+            }
+        }
+        self.report_missing_copies();
+    }
+
+    /// Returns whether a restored copy, with its primary and its epoch, has every acknowledged write.
+    pub(super) fn counts_restored_copy(&self, primary: &Primary, copy: (Process, u64)) -> bool {
+        let is_same_term = (Process::of(primary), primary.epoch) == copy;
+        let was_promoted = primary.run_id == self.restored.run_id && primary.inherited_epoch != 0;
+        primary.in_sync.contains(self.me.node)
+            || primary.node == self.me.node && (is_same_term || was_promoted)
+    }
+
+    /// Forgets the restored shards that the node no longer holds as such.
+    pub(super) fn retain_restored(&mut self) {
+        self.restored.shards.retain(|id| self.copies.contains_key(id));
+    }
+
+    /// Returns whether this node will save its copies, and too few voters remain for any node to serve
+    /// them. A handover would then only fill the memory of the nodes that stop last.
+    #[doc(hidden)]
+    pub fn stops_with_cluster(&self, now: Micros) -> bool {
+        self.leases.will_save() && !self.leases.has_remaining_quorum(now)
+    }
+}

@@ -1,0 +1,233 @@
+//! Saves the in-memory keyspaces at a clean stop, and loads them at the next start.
+//!
+//! The first block of the save file is a `Manifest`. Each further block has one byte, which is 1 if
+//! its keys have been read, and then replication entries. `cache` has the keyspace id 0.
+//!
+//! **Invariant.** No client sees a saved value that was replaced while the node was down:
+//!
+//! - Only the next process can use the file; see `Stamp`.
+//! - A primary-replica shard is served only if the confirmed map counts the copy; see the core.
+//! - Only `FLUSHALL` can change a local keyspace meanwhile. Its keys are *unconfirmed* until the map
+//!   shows that there was none, and a command that arrives earlier discards them.
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::time::Duration;
+
+use evenkeel_core::placement::catalog::KeyspaceId;
+use evenkeel_core::planted::PlantedBug;
+use evenkeel_engine::save_file::Stamp;
+use evenkeel_runtime as runtime;
+use evenkeel_runtime::clock::monotonic_us;
+
+use self::load::Loader;
+use self::manifest::Manifest;
+use self::save::Source;
+use crate::cache::{LocalCache, MemoryKeyspaces};
+use crate::config::{SaveFile, WarmRestartOptions};
+use crate::context::{Feature, NodeContext};
+use crate::memory_pool::MemoryPool;
+use crate::placement::Placement;
+use crate::primary_replica::PrimaryReplica;
+use crate::storage::Storage;
+
+mod load;
+mod manifest;
+mod save;
+
+/// The id of `cache` in the file. It is that of `default`, which is never saved.
+const CACHE_ID: KeyspaceId = KeyspaceId(0);
+
+/// How often the unconfirmed keys look for the confirmed map.
+const CONFIRMATION_INTERVAL: Duration = Duration::from_millis(5);
+
+#[derive(evenkeel_derive::Tables)]
+pub(crate) struct WarmRestart {
+    context: Rc<NodeContext>,
+    storage: Rc<Storage>,
+    placement: Rc<Placement>,
+    stores: Rc<MemoryKeyspaces>,
+    memory_pool: Rc<MemoryPool>,
+    primary_replica: Rc<PrimaryReplica>,
+    /// `Some` from the start until the save, if the node saves its keys.
+    options: RefCell<Option<WarmRestartOptions>>,
+    stop_begun_us: Cell<Option<u64>>,
+}
+
+impl WarmRestart {
+    pub(crate) fn new(
+        context: &Rc<NodeContext>,
+        storage: &Rc<Storage>,
+        placement: &Rc<Placement>,
+        stores: &Rc<MemoryKeyspaces>,
+        memory_pool: &Rc<MemoryPool>,
+        primary_replica: &Rc<PrimaryReplica>,
+    ) -> Rc<WarmRestart> {
+        Rc::new(WarmRestart {
+            context: Rc::clone(context),
+            storage: Rc::clone(storage),
+            placement: Rc::clone(placement),
+            stores: Rc::clone(stores),
+            memory_pool: Rc::clone(memory_pool),
+            primary_replica: Rc::clone(primary_replica),
+            options: RefCell::default(),
+            stop_begun_us: Cell::default(),
+        })
+    }
+
+    /// Loads the save file and removes it. Must be called before the node has tasks or clients.
+    pub(crate) async fn load(self: &Rc<Self>, options: WarmRestartOptions) {
+        if options.is_enabled {
+            self.load_file(&*options.file).await;
+        }
+        if !PlantedBug::SaveFileReused.is_planted()
+            && let Err(error) = options.file.remove()
+        {
+            tracing::warn!(%error, "cannot remove the save file; no later start will use it");
+        }
+        self.options.replace(Some(options).filter(|it| it.is_enabled));
+    }
+
+    /// Returns once no restored key waits for the confirmed map.
+    pub(crate) async fn wait_for_confirmation(&self) {
+        while self.stores.all().iter().any(|(_, cache)| cache.is_unconfirmed()) {
+            runtime::sleep(CONFIRMATION_INTERVAL).await;
+        }
+    }
+
+    /// Starts the shutdown timeout, unless it has started. Returns whether the node will save its keys.
+    pub(crate) fn begin_stop(&self) -> bool {
+        self.stop_begun_us.update(|begun_us| begun_us.or_else(|| Some(monotonic_us())));
+        self.will_save()
+    }
+
+    pub(crate) fn has_keys_to_save(&self) -> bool {
+        self.will_save() && self.stores.all().iter().any(|(_, cache)| !cache.store().is_empty())
+    }
+
+    /// Takes the keys out of the in-memory keyspaces and saves them. The log must be closed.
+    pub(crate) async fn save(&self) {
+        assert!(self.context.is_closing(), "a node that saves acknowledges no further write");
+        let will_save = self.will_save();
+        let Some(options) = self.options.take().filter(|_| will_save) else { return };
+        let (manifest, sources) = self.take_keys();
+        if sources.is_empty() {
+            return;
+        }
+        let started_us = monotonic_us();
+        let timeout_us = options.shutdown_timeout.as_micros() as u64;
+        let deadline_us = self.stop_begun_us.get().unwrap_or(started_us) + timeout_us;
+        let stamp = self.stamp(self.storage.engine().generation());
+        let (engine, mut keys) = (&self.context.config().engine, 0);
+        let target = save::Target { file: &*options.file, stamp, engine, deadline_us };
+        let result = save::write(target, &manifest, &sources, &mut keys).await;
+        let ms = (monotonic_us() - started_us) / 1_000;
+        match result {
+            Ok(()) => tracing::info!(keys, ms, "saved the in-memory keyspaces"),
+            Err(error) => tracing::warn!(
+                keys, ms, %error,
+                "could not save all in-memory keys; the next start will lack the others"
+            ),
+        }
+    }
+
+    fn will_save(&self) -> bool {
+        self.options.borrow().is_some() && self.context.supports(Feature::WarmRestarts)
+    }
+
+    async fn load_file(self: &Rc<Self>, file: &dyn SaveFile) {
+        let started_us = monotonic_us();
+        let stamp = self.stamp(self.storage.engine().previous_generation());
+        let encryption = self.context.config().engine.encryption.as_ref();
+        let (mut reader, manifest) = match load::open(file, stamp, encryption) {
+            Ok(Some(opened)) => opened,
+            Ok(None) => return,
+            Err(error) => {
+                return tracing::warn!(%error, "ignoring the save file; its keys are not loaded");
+            }
+        };
+        let caches = self.caches_for(&manifest);
+        let mut loader = Loader::new(caches.clone());
+        let result = loader.load_blocks(&mut reader, &self.memory_pool).await;
+        let keys = loader.finish();
+        let mut copies = manifest.saved_copies();
+        copies.copies.retain(|shard, _| caches.iter().any(|(id, _)| *id == shard.keyspace));
+        copies.is_partial |= result.is_err() || copies.copies.len() < manifest.copy_count();
+        self.primary_replica.host.restore_copies(&copies);
+        self.await_confirmed_map(&manifest, caches);
+        let ms = (monotonic_us() - started_us) / 1_000;
+        match result {
+            Ok(()) => tracing::info!(keys, ms, "loaded the saved in-memory keyspaces"),
+            Err(error) => {
+                tracing::warn!(keys, ms, %error, "loaded only a part of the saved in-memory keys");
+            }
+        }
+    }
+
+    /// Returns the keyspaces whose saved keys may still count.
+    fn caches_for(&self, manifest: &Manifest) -> Vec<(KeyspaceId, Rc<LocalCache>)> {
+        let host = &self.primary_replica.host;
+        let is_flushed = self.placement.map().catalog().flush_count() != manifest.flush_count;
+        let all = self.stores.all().into_iter().map(|(id, cache)| (id.unwrap_or(CACHE_ID), cache));
+        all.filter(|(id, _)| host.replicates(*id) || !is_flushed).collect()
+    }
+
+    /// Makes the keys of the local keyspaces unconfirmed, unless no other node can have changed the map.
+    fn await_confirmed_map(
+        self: &Rc<Self>,
+        manifest: &Manifest,
+        mut caches: Vec<(KeyspaceId, Rc<LocalCache>)>,
+    ) {
+        let host = &self.primary_replica.host;
+        caches.retain(|(id, cache)| !host.replicates(*id) && !cache.store().is_empty());
+        if caches.is_empty() || manifest.is_only_node || PlantedBug::MissedFlushIgnored.is_planted()
+        {
+            return;
+        }
+        caches.iter().for_each(|(_, cache)| cache.set_unconfirmed(true));
+        let (this, flush_count) = (Rc::clone(self), manifest.flush_count);
+        drop(runtime::spawn(async move {
+            while !this.primary_replica.host.has_confirmed_map() {
+                if this.context.is_closing() {
+                    return;
+                }
+                runtime::sleep(CONFIRMATION_INTERVAL).await;
+            }
+            let is_flushed = this.placement.map().catalog().flush_count() != flush_count;
+            for (_, cache) in caches {
+                if is_flushed {
+                    cache.discard_unconfirmed();
+                }
+                cache.set_unconfirmed(false);
+            }
+        }));
+    }
+
+    /// Takes the stores that have keys, all in one instant, so that no transaction is saved in part.
+    fn take_keys(&self) -> (Manifest, Vec<Source>) {
+        let PrimaryReplica { host, flush_all, .. } = &*self.primary_replica;
+        let copies = host.prepare_save();
+        let (map, mut sources) = (self.placement.map().clone(), Vec::new());
+        for (id, cache) in self.stores.all() {
+            if cache.store().is_empty() || id.is_none() && !flush_all.has_cleared_cache() {
+                continue;
+            }
+            let id = id.unwrap_or(CACHE_ID);
+            let source = match map.catalog().get(id).filter(|_| host.replicates(id)) {
+                Some(entry) => {
+                    Source::replicated(entry, cache.take_store(), &copies, self.context.replica())
+                }
+                None => Source::local(id, cache.take_store()),
+            };
+            sources.extend(source.has_keys().then_some(source));
+        }
+        (Manifest::new(&map, &copies), sources)
+    }
+
+    /// Returns the stamp of a file, without its id.
+    fn stamp(&self, generation: u64) -> Stamp {
+        let generation = if PlantedBug::SaveFileReused.is_planted() { 0 } else { generation };
+        let (cluster, node) = (self.context.config().cluster.id, self.context.replica().0);
+        Stamp { cluster, node, generation, file_id: 0 }
+    }
+}

@@ -1,0 +1,216 @@
+//! Stops and starts all nodes of the healed cluster in drawn orders. A planned restart must keep every key of
+//! `shared` and `cache`, and no restart may bring back a key that was changed or flushed since it was saved.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use evenkeel_runtime::simulated;
+use evenkeel_wire::reply::Reply;
+
+use super::primary_replica::SHARED;
+use super::probe::{self, Probe};
+use crate::environment::fault::{KillMode, NodeIndex};
+use crate::environment::{hosts, injector};
+use crate::random::Random;
+use crate::scenarios::plan::{NamedWorkload, Setting};
+use crate::simulation::check_phase::SERVE_TIMEOUT;
+use crate::simulation::{World, host_name, world};
+
+const WORKLOAD: NamedWorkload = NamedWorkload::WarmRestart;
+const CACHE: u8 = 1;
+/// Enough keys that every node is the primary of some.
+const KEY_COUNT: u32 = 24;
+/// The list has a chunk table.
+const LIST_LENGTH: i64 = 12;
+const ELEMENT_SIZE: usize = 2_000;
+/// The longest pause between two starts. All nodes are back before the first gives up on their copies.
+const GAP_HEARTBEATS_MAX: u64 = 30;
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+/// What a read must return.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Expected {
+    Value(u8),
+    ValueOrMiss(u8),
+    Miss,
+}
+
+pub(crate) async fn check(world: &Rc<World>) {
+    let knobs = &world.plan.knobs;
+    let may_lose_keys = [Setting::ClusterVersion, Setting::MemoryPoolKib];
+    if !knobs.has_workload(WORKLOAD) || may_lose_keys.iter().any(|it| knobs.setting(*it).is_some())
+    {
+        return;
+    }
+    if run_restarts(world, &mut Random::new(world.plan.seed, WORKLOAD.name())).await.is_none() {
+        let claim = format!("the restarted cluster does not serve within {SERVE_TIMEOUT:?}");
+        world.fail(WORKLOAD.oracle(), claim, Vec::new());
+    }
+}
+
+/// Returns `None` if a step has not ended in time.
+async fn run_restarts(world: &World, random: &mut Random) -> Option<()> {
+    let all = Vec::from_iter(0..world.hosts.len());
+    write(world, 1, all.clone()).await?;
+    world.note("all nodes stop and return");
+    stop(world, &all, random).await?;
+    start(world, &all, random).await;
+    read(world, Expected::Value(1), all.clone()).await?;
+
+    write(world, 2, all.clone()).await?;
+    world.note("all nodes are killed");
+    for node in &all {
+        injector::kill(world, *node, KillMode::Process, Duration::ZERO);
+    }
+    read(world, Expected::ValueOrMiss(2), all.clone()).await?;
+    if all.len() < 3 {
+        return Some(());
+    }
+
+    let late = *random.pick(&all);
+    let others = Vec::from_iter(all.iter().copied().filter(|node| *node != late));
+    write(world, 3, all.clone()).await?;
+    world.note(&format!("all nodes stop, and {} misses a FLUSHALL and writes", host_name(late)));
+    stop(world, &all, random).await?;
+    start(world, &others, random).await;
+    let flush = || async { Probe::new(&self::world(), CACHE).ask("FLUSHALL").await == Reply::OK };
+    probe::run(world, flush).await.then_some(())?;
+    write(world, 4, others.clone()).await?;
+    stop(world, &others, random).await?;
+    start(world, &[late], random).await;
+    let read_alone = move || async move {
+        read_keys(&mut Probe::new(&self::world(), CACHE).pinned_to(late), Expected::Miss).await;
+        true
+    };
+    probe::run(world, read_alone).await.then_some(())?;
+    start(world, &others, random).await;
+    read(world, Expected::Value(4), others).await
+}
+
+/// Stops nodes in a drawn order. Each is signalled at once, after a pause, or when the one before it has exited.
+async fn stop(world: &World, nodes: &[NodeIndex], random: &mut Random) -> Option<()> {
+    let style = random.below(4);
+    for node in shuffled(nodes, random) {
+        hosts::keep_down(world, node, 100 * SERVE_TIMEOUT);
+        simulated::terminate(world.id(node));
+        match if style == 3 { random.below(3) } else { style } {
+            0 => (),
+            1 => simulated::sleep_true(draw_gap(world, random) / 10).await,
+            _ => wait_for_exit(world, node).await?,
+        }
+    }
+    for node in nodes {
+        wait_for_exit(world, *node).await?;
+    }
+    Some(())
+}
+
+async fn wait_for_exit(world: &World, node: NodeIndex) -> Option<()> {
+    let deadline_ns = simulated::now_ns() + SERVE_TIMEOUT.as_nanos() as u64;
+    while simulated::is_running(world.id(node)) {
+        (simulated::now_ns() < deadline_ns).then_some(())?;
+        simulated::sleep_true(POLL_INTERVAL).await;
+    }
+    Some(())
+}
+
+async fn start(world: &World, nodes: &[NodeIndex], random: &mut Random) {
+    for node in shuffled(nodes, random) {
+        world.hosts[node].down_until_ns.set(0);
+        if random.coin() {
+            simulated::sleep_true(draw_gap(world, random)).await;
+        }
+    }
+}
+
+fn draw_gap(world: &World, random: &mut Random) -> Duration {
+    Duration::from_micros(random.below(GAP_HEARTBEATS_MAX * world.plan.knobs.heartbeat_us))
+}
+
+fn shuffled(nodes: &[NodeIndex], random: &mut Random) -> Vec<NodeIndex> {
+    let mut order = nodes.to_vec();
+    order.sort_by_cached_key(|_| random.next_u64());
+    order
+}
+
+/// Writes a generation of the keys to `shared`, and to `cache` on these nodes.
+async fn write(simulation: &World, generation: u8, nodes: Vec<NodeIndex>) -> Option<()> {
+    let work = move || {
+        let nodes = nodes.clone();
+        async move {
+            let world = &*world();
+            let mut probe = Probe::new(world, SHARED);
+            write_keys(&mut probe, generation).await;
+            let elements = format!(" {}", "e".repeat(ELEMENT_SIZE)).repeat(LIST_LENGTH as usize);
+            // A repeated push has doubled the list.
+            while probe.ask("LLEN warm:list").await != Reply::Integer(LIST_LENGTH) {
+                probe.ask("DEL warm:list").await;
+                probe.ask(&format!("RPUSH warm:list{elements}")).await;
+            }
+            for node in nodes {
+                write_keys(&mut Probe::new(world, CACHE).pinned_to(node), generation).await;
+            }
+            true
+        }
+    };
+    probe::run(simulation, work).await.then_some(())
+}
+
+async fn write_keys(probe: &mut Probe<'_>, generation: u8) {
+    for key in 0..KEY_COUNT {
+        let ttl = if key % 2 == 0 { " EX 86400" } else { "" };
+        probe.ask(&format!("SET warm:{key} {generation}{ttl}")).await;
+    }
+}
+
+async fn read(simulation: &World, expected: Expected, nodes: Vec<NodeIndex>) -> Option<()> {
+    let work = move || {
+        let nodes = nodes.clone();
+        async move {
+            let world = &*world();
+            let mut probe = Probe::new(world, SHARED);
+            read_keys(&mut probe, expected).await;
+            let last = probe.ask(&format!("LINDEX warm:list {}", LIST_LENGTH - 1)).await;
+            if matches!(expected, Expected::Value(_))
+                && last != Reply::bulk("e".repeat(ELEMENT_SIZE))
+            {
+                fail(format!("a planned restart has left {last:?} of a large list"));
+            }
+            for node in nodes {
+                // A command on a node that has not heard from a quorum would discard the keys.
+                let running = || world.hosts[node].node.borrow().upgrade();
+                while running().is_none_or(|it| it.own_readiness().is_err()) {
+                    evenkeel_runtime::sleep(probe::RETRY_PAUSE).await;
+                }
+                read_keys(&mut Probe::new(world, CACHE).pinned_to(node), expected).await;
+            }
+            true
+        }
+    };
+    probe::run(simulation, work).await.then_some(())
+}
+
+async fn read_keys(probe: &mut Probe<'_>, expected: Expected) {
+    for key in 0..KEY_COUNT {
+        let reply = probe.ask(&format!("GET warm:{key}")).await;
+        let is_right = match expected {
+            Expected::Value(value) | Expected::ValueOrMiss(value) if reply != Reply::Null => {
+                let has_ttl = probe.ask(&format!("TTL warm:{key}")).await != Reply::Integer(-1);
+                reply == Reply::bulk(value.to_string()) && has_ttl == (key % 2 == 0)
+            }
+            Expected::Value(_) => false,
+            Expected::ValueOrMiss(_) | Expected::Miss => reply == Reply::Null,
+        };
+        if !is_right {
+            let (keyspace, node) = (probe.keyspace, host_name(probe.first_node()));
+            return fail(format!(
+                "after a restart, {node} returns {reply:?} for warm:{key} in keyspace {keyspace}; \
+                 expected {expected:?} and the same TTL"
+            ));
+        }
+    }
+}
+
+fn fail(claim: String) {
+    world().fail(WORKLOAD.oracle(), claim, Vec::new());
+}
