@@ -17,7 +17,7 @@
 //! therefore reuse the tier only in the same boot or after a clean stop. Each process first marks
 //! the tier invalid (see `superblock`), so a tier that missed changes is never reused.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
 use std::task::Waker;
 
@@ -28,6 +28,8 @@ pub use self::key_index::KeyFilter;
 use self::key_index::{
     Fingerprint, ItemLocation, KeyIndex, PAGE_COUNT_MAX, RUN_COUNT, SEGMENT_COUNT_MAX,
 };
+#[doc(hidden)]
+pub use self::listing::StoredKey;
 pub use self::open::{Taken, discard};
 pub use self::position::Position;
 use self::rate::Rate;
@@ -52,12 +54,14 @@ use crate::store::policy::ghost::Ghost;
 mod evict;
 mod footers;
 mod key_index;
+mod listing;
 mod load;
 mod open;
 mod page;
 mod position;
 mod rate;
 mod reads;
+mod room;
 mod segment;
 mod status;
 mod stream;
@@ -220,6 +224,8 @@ pub struct Flash {
     tombstone_key: Option<DataKey>,
     state: State,
     key_index: KeyIndex,
+    /// The keys of `key_index` that the memory tier has too.
+    in_memory: BTreeSet<Fingerprint>,
     segment_states: BTreeMap<u16, SegmentState>,
     /// Segments that can be reused.
     free: VecDeque<u16>,
@@ -233,6 +239,8 @@ pub struct Flash {
     rate: Rate,
     /// Keys recently refused as unread, which are admitted if they are offered again.
     refused: Ghost,
+    /// The next segment can be filled without evicting a key; see `room`.
+    has_room: bool,
     /// Nesting depth of `pause`. Nothing is admitted while it is non-zero.
     pauses: u32,
     is_closing: bool,
@@ -270,8 +278,8 @@ impl Flash {
         self.key_index.get(self.fingerprint(key)).map(|location| self.position_of(location))
     }
 
-    /// Offers a value that is evicted from memory. It is admitted if there is capacity and it was
-    /// read or was recently offered before.
+    /// Offers a value that is evicted from memory. Once the tier is full, it is admitted only if it
+    /// was read or was recently offered before.
     pub fn admit(&mut self, candidate: &Candidate<'_>) {
         self.admit_typed(candidate, ValueType::STRING);
     }
@@ -279,10 +287,11 @@ impl Flash {
     /// Like `admit`, for a value of any type; see `take_type`.
     pub fn admit_typed(&mut self, candidate: &Candidate<'_>, value_type: ValueType) {
         let Candidate { key, value, expires_at_ms, was_read } = *candidate;
+        let fingerprint = self.fingerprint(key);
+        self.in_memory.remove(&fingerprint);
         if !self.admits() {
             return;
         }
-        let fingerprint = self.fingerprint(key);
         if self.key_index.get(fingerprint).is_some() {
             return; // The stored copy is current, because every change invalidates it.
         }
@@ -290,7 +299,7 @@ impl Flash {
         let size_max = (self.options.segment_size / ITEM_PARTS_MIN) as usize;
         let fits = key.len() <= KEY_SIZE_MAX && value.len() <= VALUE_SIZE_MAX && size < size_max;
         let hash = index::hash(key);
-        if !was_read && !self.refused.remembers(hash) {
+        if !was_read && !self.takes_unread() && !self.refused.remembers(hash) {
             self.status.refused_unread += 1;
             let count = (self.key_index.len() / 2).max(REFUSED_COUNT_MIN);
             self.refused.remember(hash, count);
@@ -312,7 +321,7 @@ impl Flash {
     pub fn read(&mut self, key: &[u8]) -> Option<ReadTicket> {
         let fingerprint = self.fingerprint(key);
         let location = self.key_index.get(fingerprint)?;
-        let ticket = self.begin_read(fingerprint, location, key);
+        let ticket = self.begin_read(fingerprint, location, Some(key));
         self.wake();
         Some(ticket)
     }
@@ -400,6 +409,7 @@ impl Flash {
     pub fn tick(&mut self, now_us: u64) {
         self.now_us = now_us;
         self.rate.tick(now_us);
+        self.update_room();
         if self.state == State::Failing || self.full_until_us.is_some() {
             self.wake();
         }
@@ -414,6 +424,7 @@ impl Flash {
                 * (self.options.segment_size + self.options.tombstone_file_size()),
             disk_bytes_max: self.options.size_max,
             memory_bytes: self.key_index.bytes()
+                + self.in_memory.len() as u64 * listing::IN_MEMORY_BYTES
                 + self.refused.bytes()
                 + (self.waiting_pages() * BLOCK_SIZE) as u64,
             ..self.status
@@ -487,6 +498,7 @@ impl Flash {
         if self.is_closing {
             self.filling.iter_mut().for_each(Filling::finish);
         }
+        self.update_room();
         self.made_progress = true;
         self.wake();
         true
@@ -501,6 +513,7 @@ impl Flash {
 
     fn unlink(&mut self, fingerprint: Fingerprint) {
         if let Some(old) = self.key_index.remove(fingerprint) {
+            self.in_memory.remove(&fingerprint);
             self.count(old.segment, false);
         }
     }
@@ -525,11 +538,14 @@ impl Flash {
             state.keys -= u32::from(is_dead);
             is_dead
         });
+        self.forget_swept_keys();
     }
 
     fn drop_all(&mut self) {
         self.key_index = KeyIndex::new();
         self.segment_states.values_mut().for_each(|state| state.keys = 0);
+        self.in_memory.clear();
+        self.update_room();
     }
 
     fn wake(&mut self) {

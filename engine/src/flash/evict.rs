@@ -190,6 +190,7 @@ impl Flash {
                     self.eviction = Some(Eviction { swept, ..eviction });
                     return;
                 }
+                self.forget_swept_keys();
             }
         }
         let state = self.segment_states.get_mut(&segment).expect("the segment exists");

@@ -16,8 +16,11 @@
 //! in 20,000 lookups of absent keys is a false positive, which costs one read. A fingerprint maps
 //! to one key; a second key with the same fingerprint is not admitted.
 
+use std::ops::Range;
+
 use super::KeyHash;
 use crate::index::{Index, ItemAddress, Tag, hash};
+use crate::store::Rank;
 
 /// Number of runs in the index.
 pub(super) const RUN_COUNT: usize = 1 << 12;
@@ -27,6 +30,8 @@ const TAG_BITS: u32 = 24;
 pub(super) const PAGE_BITS: u32 = 14;
 pub(super) const SPAN_BITS: u32 = 6;
 const SEGMENT_BITS: u32 = 14;
+/// A key's `Rank` is its fingerprint without this many low bits.
+const BELOW_RANK_BITS: u32 = FINGERPRINT_BITS - crate::index::TAG_BITS;
 const SPAN_AT: u32 = PAGE_BITS + SEGMENT_BITS;
 const USED: u64 = 1 << (SPAN_AT + SPAN_BITS);
 const EXTRA_AT: u32 = SPAN_AT + SPAN_BITS + 1;
@@ -105,6 +110,19 @@ impl Fingerprint {
         let bit = |index: u32| 1 << ((self.0 >> (index * u64::BITS.ilog2())) % 64);
         let bits = (0..BIT_COUNT).fold(0, |bits, index| bits | bit(index));
         ((self.0 >> (FINGERPRINT_BITS - WORD_BITS)) as usize, bits)
+    }
+
+    pub(super) fn rank(self) -> Rank {
+        Rank::from_number(self.0 >> BELOW_RANK_BITS).expect("a rank is the start of a fingerprint")
+    }
+
+    fn of_word(run: u16, tag: Tag, address: ItemAddress) -> Fingerprint {
+        let extra = address.0 >> EXTRA_AT & ((1 << EXTRA_BITS) - 1);
+        Fingerprint(
+            u64::from(run) << (TAG_BITS + EXTRA_BITS)
+                | u64::from(tag.number()) << EXTRA_BITS
+                | extra,
+        )
     }
 
     fn run(self) -> u16 {
@@ -236,15 +254,22 @@ impl KeyIndex {
 
     /// Returns the fingerprints in one of the `RUN_COUNT` parts of the index.
     pub(super) fn fingerprints(&self, part: u16) -> impl Iterator<Item = Fingerprint> {
-        let fingerprint = move |(tag, address): (Tag, ItemAddress)| {
-            let extra = address.0 >> EXTRA_AT & ((1 << EXTRA_BITS) - 1);
-            Fingerprint(
-                u64::from(part) << (TAG_BITS + EXTRA_BITS)
-                    | u64::from(tag.number()) << EXTRA_BITS
-                    | extra,
-            )
-        };
-        self.0.words(part).map(fingerprint)
+        self.0.words(part).map(move |(tag, address)| Fingerprint::of_word(part, tag, address))
+    }
+
+    /// Returns the entries whose rank numbers are in a range.
+    pub(super) fn with_ranks(
+        &self,
+        ranks: Range<u32>,
+    ) -> impl Iterator<Item = (Fingerprint, ItemLocation)> {
+        let first = Fingerprint(u64::from(ranks.start) << BELOW_RANK_BITS);
+        let end = Fingerprint(u64::from(ranks.end) << BELOW_RANK_BITS);
+        let runs = (first.run()..RUN_COUNT as u16).flat_map(move |run| {
+            let first_tag = if run == first.run() { first.tag() } else { Tag::from_number(0) };
+            let words = self.0.words_from(run, first_tag);
+            words.map(move |(tag, at)| (Fingerprint::of_word(run, tag, at), ItemLocation::of(at)))
+        });
+        runs.take_while(move |(fingerprint, _)| *fingerprint < end)
     }
 
     /// Removes every entry whose location matches `should_remove`.

@@ -1,6 +1,6 @@
 //! Startup and clean shutdown of the disk tier.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::future::poll_fn;
 use std::io;
 use std::rc::Rc;
@@ -231,6 +231,7 @@ impl Flash {
             tombstone_key: directory.map(|directory| directory.data_key(TOMBSTONES, &salt)),
             state: State::NotYetValid,
             key_index: KeyIndex::new(),
+            in_memory: BTreeSet::new(),
             segment_states,
             free: VecDeque::new(),
             newest: 0,
@@ -240,6 +241,7 @@ impl Flash {
             eviction: None,
             rate: Rate::new(options.write_rate_max),
             refused: Ghost::new(),
+            has_room: false,
             pauses: 0,
             is_closing: false,
             made_progress: false,

@@ -22,6 +22,11 @@ impl Rate {
         self.left = self.left.saturating_add(more as i64).min(self.per_s as i64);
     }
 
+    /// Returns whether half of the burst is available.
+    pub(super) fn is_ample(&self) -> bool {
+        self.per_s as i64 / 2 <= self.left
+    }
+
     /// Returns whether `size` bytes may be written now, and if so deducts them.
     pub(super) fn take(&mut self, size: usize) -> bool {
         if self.per_s == 0 {

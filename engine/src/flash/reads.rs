@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::key_index::{Fingerprint, ItemLocation, Span};
 use super::page::Address;
 use super::position::Position;
-use super::stream::{Search, Stream};
+use super::stream::{Item, KEY_PAGES_MAX, Search, Stream};
 use super::tombstones::Tombstone;
 use super::work::Purpose;
 use super::{Event, Flash, Found, ReadTicket, State};
@@ -21,7 +21,8 @@ use crate::limits::READ_COUNT_MAX;
 /// A pending device read.
 pub(super) struct Reading {
     ticket: ReadTicket,
-    key: Box<[u8]>,
+    /// `None` if the read is for the key itself.
+    key: Option<Box<[u8]>>,
     wanted: Wanted,
     /// The position of the value when the read was requested.
     position: Position,
@@ -53,15 +54,25 @@ struct Wanted {
 /// The result of searching the pages.
 enum Outcome {
     Found(Found, ValueType),
+    /// The key is in place of the value.
+    Key(Found, ValueType),
     FalsePositive,
     Damaged,
 }
 
 impl Outcome {
     /// Finds the item by fingerprint and compares keys, because the item may belong to another key.
-    fn of(stream: &Stream, page: u32, wanted: Wanted, key: &[u8]) -> Outcome {
+    fn of(stream: &Stream, page: u32, wanted: Wanted, key: Option<&[u8]>) -> Outcome {
         let Wanted { fingerprint, mask, span } = wanted;
-        match stream.find_last(page, span, |item| Fingerprint::of(item.key, mask) == fingerprint) {
+        let is_match = |item: &Item<'_>| Fingerprint::of(item.key, mask) == fingerprint;
+        let Some(key) = key else {
+            let Search::Found(item) = stream.find_last_key(page, is_match) else {
+                return Outcome::Damaged;
+            };
+            let (value, expires_at_ms) = (Bytes::copy_from_slice(item.key), item.expires_at_ms);
+            return Outcome::Key(Found { value, expires_at_ms }, item.value_type);
+        };
+        match stream.find_last(page, span, is_match) {
             Search::Found(item) if item.key == key || planted(Bug::FingerprintTakenForKey) => {
                 Outcome::Found(
                     Found {
@@ -88,7 +99,7 @@ impl Flash {
         &mut self,
         fingerprint: Fingerprint,
         location: ItemLocation,
-        key: &[u8],
+        key: Option<&[u8]>,
     ) -> ReadTicket {
         self.reads.last += 1;
         let ticket = ReadTicket(self.reads.last);
@@ -102,14 +113,15 @@ impl Flash {
         }
         let state = &self.segment_states[&location.segment];
         let left = (self.writer.page_count - page) as usize;
+        let page_count_max = if key.is_some() { left } else { left.min(KEY_PAGES_MAX) };
         self.reads.waiting.push_back(Reading {
             ticket,
-            key: key.into(),
+            key: key.map(Box::from),
             wanted,
             position: self.position_of(location),
             segment: location.segment,
             address: Address { tier_id: self.writer.tier_id, generation: state.generation, page },
-            page_count: location.span.pages().min(left),
+            page_count: location.span.pages().min(page_count_max),
             cipher: state.key.clone(),
         });
         ticket
@@ -136,7 +148,7 @@ impl Flash {
         let outcome = match (&completion.result, &completion.buffer) {
             (Ok(()), Some(pages)) => {
                 let stream = Stream::read(pages, reading.address, reading.cipher.as_deref());
-                Outcome::of(&stream, reading.address.page, wanted, &reading.key)
+                Outcome::of(&stream, reading.address.page, wanted, reading.key.as_deref())
             }
             _ => Outcome::Damaged,
         };
@@ -162,10 +174,12 @@ impl Flash {
             .get(fingerprint)
             .filter(|location| self.position_of(*location) == position);
         let found = match (location, outcome) {
+            (Some(_), Outcome::Key(found, value_type)) => {
+                self.record_type(ticket, value_type);
+                Some(found)
+            }
             (Some(location), Outcome::Found(found, value_type)) => {
-                if value_type != ValueType::STRING {
-                    self.reads.types.insert(ticket, value_type);
-                }
+                self.record_type(ticket, value_type);
                 self.status.hits += 1;
                 if !location.used {
                     self.key_index.put(fingerprint, ItemLocation { used: true, ..location });
@@ -184,6 +198,12 @@ impl Flash {
             }
         };
         self.events.push(Event::Read { ticket, found });
+    }
+
+    fn record_type(&mut self, ticket: ReadTicket, value_type: ValueType) {
+        if value_type != ValueType::STRING {
+            self.reads.types.insert(ticket, value_type);
+        }
     }
 
     /// Invalidates an unreadable item. It might be readable after a restart, when the key may have

@@ -28,7 +28,7 @@ pub struct Status {
     pub admitted: u64,
     /// Total size of the admitted keys and values.
     pub admitted_bytes: u64,
-    /// Number of values refused because they were never read and not refused recently.
+    /// Number of values refused by a full tier because they were never read and not refused recently.
     pub refused_unread: u64,
     /// Number of values refused by the write rate limit.
     pub refused_rate: u64,

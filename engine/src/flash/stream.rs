@@ -27,6 +27,9 @@ pub(super) const ITEM_OVERHEAD_MAX: usize = 3 + 6 + 8;
 pub(super) const ITEM_PAGES_MAX: usize =
     (KEY_SIZE_MAX + VALUE_SIZE_MAX + ITEM_OVERHEAD_MAX) / PAYLOAD_SIZE + 2;
 
+/// Maximum number of pages that an item spans up to the end of its key.
+pub(super) const KEY_PAGES_MAX: usize = (KEY_SIZE_MAX + ITEM_OVERHEAD_MAX) / PAYLOAD_SIZE + 2;
+
 /// A key with its value and expiry time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Item<'a> {
@@ -211,6 +214,30 @@ impl Stream {
         last
     }
 
+    /// Like `find_last`, but needs only the pages up to the end of the key, and returns no value.
+    pub(super) fn find_last_key(
+        &self,
+        page: u32,
+        is_match: impl Fn(&Item<'_>) -> bool,
+    ) -> Search<'_> {
+        let index = page.wrapping_sub(self.page) as usize;
+        let Some(&first) = self.firsts.get(index) else { return Search::Broken };
+        let (mut at, end) = (index * PAYLOAD_SIZE + usize::from(first), (index + 1) * PAYLOAD_SIZE);
+        let mut last = Search::Absent;
+        while at < end
+            && let Some(mut rest @ [1..=u8::MAX, ..]) = self.bytes.get(at..)
+        {
+            let Some((item, value_size)) = item_without_value(&mut rest) else {
+                return if last == Search::Absent { Search::Broken } else { last };
+            };
+            if is_match(&item) {
+                last = Search::Found(item);
+            }
+            at = self.bytes.len() - rest.len() + value_size;
+        }
+        last
+    }
+
     /// Calls `take` with the first page, page count and content of every complete item. Returns the
     /// page at which to continue: that of an incomplete item, or the page after the last.
     pub(super) fn walk(&self, mut take: impl FnMut(u32, usize, &Item<'_>)) -> u32 {
@@ -245,19 +272,16 @@ impl Stream {
 
 /// Decodes and removes the first item. Returns `None` if it is truncated.
 fn item<'a>(rest: &mut &'a [u8]) -> Option<Item<'a>> {
-    let key_size = usize::try_from(varint::read(rest)?).ok()? - 1;
+    let (item, value_size) = item_without_value(rest)?;
+    Some(Item { value: rest.split_off(..value_size)?, ..item })
+}
+
+/// Like `item`, up to the end of the key. Also returns the size of the value.
+fn item_without_value<'a>(rest: &mut &'a [u8]) -> Option<(Item<'a>, usize)> {
+    let key_size = usize::try_from(varint::read(rest)?).ok()?.checked_sub(1)?;
     let sizes = varint::read(rest)?;
     let (value_type, value_size) = ValueType::split(sizes >> 1);
-    let mut take = |size: usize| {
-        let (taken, left) = rest.split_at_checked(size)?;
-        *rest = left;
-        Some(taken)
-    };
-    let expires_at_ms = if sizes & 1 == 0 { 0 } else { u64_at(take(8)?, 0) };
-    Some(Item {
-        key: take(key_size)?,
-        value: take(value_size as usize)?,
-        value_type,
-        expires_at_ms,
-    })
+    let expires_at_ms = if sizes & 1 == 0 { 0 } else { u64_at(rest.split_off(..8)?, 0) };
+    let key = rest.split_off(..key_size)?;
+    Some((Item { key, value: &[], value_type, expires_at_ms }, value_size as usize))
 }

@@ -74,6 +74,20 @@ impl Store {
         words.map(|(tag, address)| (Rank(tag.number()), self.key(address), self.found(address)))
     }
 
+    /// Like `keys_from` in a `MemoryOnly` store, up to a rank number. It reads no item beyond that.
+    #[doc(hidden)]
+    pub fn keys_between(
+        &self,
+        slot: u16,
+        first: Rank,
+        end: u32,
+    ) -> impl Iterator<Item = (Rank, &[u8], Found<'_>)> {
+        let words =
+            self.index.words_from(slot, first.tag()).take_while(move |(tag, _)| tag.number() < end);
+        let current = words.filter(move |(_, address)| !self.is_flushed(slot, *address));
+        current.map(|(tag, address)| (Rank::of(tag), self.key(address), self.found(address)))
+    }
+
     /// Returns those items of a `MemoryOnly` store that have been read, or the others, each with its
     /// slot and type. They come in the order of memory, which is fast and keeps their order of age.
     #[doc(hidden)]
