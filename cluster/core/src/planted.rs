@@ -185,6 +185,8 @@ planted_bugs! {
     SaveFileReused => "node/save-file-reused",
     /// Restored keys of a local keyspace are served before the node knows of a `FLUSHALL` that it has missed.
     MissedFlushIgnored => "node/missed-flush-ignored",
+    /// `SCAN`, `KEYS` and `DBSIZE` see only the keys of `cache` that are in memory.
+    DiskTierNotListed => "node/disk-tier-not-listed",
 
     // Multi-master keyspaces
     /// A write has no effect if a version with a later timestamp exists.

@@ -8,8 +8,10 @@
 use std::time::Duration;
 
 use evenkeel_engine::flash::Options;
+use evenkeel_node::command::scan;
 use evenkeel_node::config::CacheDisk;
 use evenkeel_runtime::{self as runtime, simulated};
+use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 
 use super::auxiliary::{self, AuxiliaryClient};
@@ -144,6 +146,9 @@ impl AuxiliaryClient for Client {
             let other = Client::connect(world, 0, self.node).await?;
             return self.race(world, (session, other), (index, cache_command), wait_us).await;
         }
+        if cache_command == CacheCommand::Flush && index % 2 == 1 {
+            return self.purge(world, session).await;
+        }
         let (command, changes) = self.request(cache_command, index);
         let reply =
             session.exchange(&[command]).await.ok().and_then(|replies| replies.into_iter().next());
@@ -216,6 +221,44 @@ impl Client {
             Some(false) | None => self.replace_key(index),
         }
         replies.ok().map(|_| session)
+    }
+
+    /// Deletes all keys as frameworks do, with `SCAN` and `DEL`. If it is cut short, any value may stay.
+    async fn purge(&mut self, world: &World, mut session: Session) -> Option<Session> {
+        let mut cursor = 0;
+        loop {
+            let scan = words(&["SCAN", &cursor.to_string(), "MATCH", "cached:*", "COUNT", "60"]);
+            let Some(reply) = session.exchange(&[scan]).await.ok().and_then(|mut it| it.pop())
+            else {
+                return self.abandon_keys();
+            };
+            if reply.error_kind() == Some(ErrorKind::TryAgain) {
+                return Some(session); // The disk tier is still loading.
+            }
+            let Some((next, keys)) = scan::parts(reply.clone()) else {
+                self.fail(world, &format!("replied to SCAN with {reply:?}"));
+                return None;
+            };
+            let delete = |key: Reply| match key {
+                Reply::Bulk(key) => Some(vec![b"DEL".to_vec(), key.to_vec()]),
+                _ => None,
+            };
+            let deletes = Vec::from_iter(keys.into_iter().filter_map(delete));
+            if !deletes.is_empty() && session.exchange(&deletes).await.is_err() {
+                return self.abandon_keys();
+            }
+            cursor = next;
+            if cursor == 0 {
+                self.keys.iter_mut().for_each(|(_, value)| *value = None);
+                return Some(session);
+            }
+        }
+    }
+
+    /// A delete with an unknown outcome may still take effect, after the next write of its key.
+    fn abandon_keys(&mut self) -> Option<Session> {
+        (0..KEY_COUNT).for_each(|index| self.replace_key(index));
+        None
     }
 
     fn key(&self, index: usize) -> String {

@@ -116,7 +116,7 @@ pub enum CacheCommand {
     Delete,
     /// `RENAME`, to the next key.
     Rename,
-    /// `FLUSHDB`.
+    /// `FLUSHDB`, or for an odd key `SCAN` and `DEL` of all keys.
     Flush,
     /// One pipeline with an `MGET` of this key and the following ones and a `GET` of this key,
     /// while another connection sets it.

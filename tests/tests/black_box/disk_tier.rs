@@ -15,13 +15,16 @@ const VALUE_SIZE: usize = 4_000;
 const IN_MEMORY_MAX: usize = (1 << 20) / VALUE_SIZE;
 
 fn start(temp: &TempDir, port: u16, key_file: &str) -> (Process, Resp) {
+    start_with(temp, port, &[("EVENKEEL_STORAGE_ENCRYPTION_KEY_FILE", key_file)])
+}
+
+fn start_with(temp: &TempDir, port: u16, more: &[(&str, &str)]) -> (Process, Resp) {
     let settings = [
         ("EVENKEEL_KEYSPACES_CACHE_MEMORY_MAX", "1 MiB"),
         ("EVENKEEL_KEYSPACES_CACHE_DISK_MAX", "64 MiB"),
         ("EVENKEEL_KEYSPACES_CACHE_DISK_WRITE_RATE_MAX", "0"),
-        ("EVENKEEL_STORAGE_ENCRYPTION_KEY_FILE", key_file),
     ];
-    let node = serve(temp, port, &settings);
+    let node = serve(temp, port, &[&settings, more].concat());
     wait_until_serving(port);
     let mut resp = Resp::connect(port).unwrap();
     // The disk tier is scanned and its first segment is created in the background.
@@ -216,4 +219,24 @@ fn values_with_chunks_are_evicted_to_disk_and_changed_afterwards() {
     for length in ["ZCARD z", "LLEN l", "XLEN x", "STRLEN s"] {
         check(&mut resp, length, "Integer(61");
     }
+}
+
+#[test]
+#[ignore = "ci"]
+fn a_clean_stop_keeps_both_tiers_even_without_warm_restarts_and_a_script_purges_them() {
+    let (temp, port) = (TempDir::new(), free_ports(1));
+    let off = [("EVENKEEL_NODE_WARM_RESTART", "false")];
+    let (mut node, mut resp) = start_with(&temp, port, &off);
+    (0..KEY_COUNT).for_each(|key| set(&mut resp, key, 1));
+    assert_eq!(count(&mut resp, |_| Some(1)), KEY_COUNT);
+    (0..100).for_each(|key| set(&mut resp, key, 2));
+    signal(node.id(), "TERM");
+    assert_eq!(node.wait().unwrap().code(), Some(0));
+
+    let (_node, mut resp) = start_with(&temp, port, &off);
+    assert_eq!(resp.ask("DBSIZE"), Reply::Integer(KEY_COUNT as i64));
+    assert_eq!(count(&mut resp, |key| Some(if key < 100 { 2 } else { 1 })), KEY_COUNT);
+    let purge = b"return redis.call('del', unpack(redis.call('keys', 'k1*')))";
+    assert_eq!(resp.call(&[b"EVAL", purge, b"0"]).unwrap(), Reply::Integer(1_111));
+    assert_eq!(resp.ask("DBSIZE"), Reply::Integer(KEY_COUNT as i64 - 1_111));
 }

@@ -33,6 +33,7 @@ pub(super) mod access;
 mod dirty;
 mod execute;
 pub(super) mod fetched;
+mod listing;
 mod prepare;
 mod scripts;
 
@@ -41,6 +42,12 @@ const PARTS_PER_YIELD: u16 = 16;
 
 /// Maximum time that shutdown waits for the disk.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A command waits at most this long for a congested disk to write anything. After that none waits,
+/// until the disk has made progress.
+const CONGESTION_US_MAX: u64 = 1_000_000;
+/// How often a waiting command looks at the state of the tier.
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 type ReadResult = Option<(Found, ValueType)>;
 
@@ -60,6 +67,12 @@ pub(super) struct DiskTier {
     stage: RefCell<Stage>,
     /// Whether `stage` is other than `Absent`. Kept separately because every command checks it.
     is_enabled: Cell<bool>,
+    /// The tier is loaded, and knows which of its keys are in memory too.
+    is_listable: Cell<bool>,
+    /// A key was evicted from memory since the tier was last seen to keep up.
+    is_evicting: Cell<bool>,
+    /// The bytes that the tier had written when its congestion was first seen, and that time.
+    congested_since: Cell<Option<(u64, u64)>>,
     /// Number of commands that wait for the disk or for their turn. Later commands of their connections
     /// must not overtake them.
     waiting: Cell<u32>,
@@ -98,7 +111,27 @@ impl DiskTier {
             return false;
         }
         self.mark_dirty(key);
-        self.waiting.get() != 0 && !order.is_idle() || self.position(key).is_some()
+        self.waiting.get() != 0 && !order.is_idle()
+            || self.position(key).is_some()
+            || self.is_congested()
+    }
+
+    /// Returns whether commands must slow down, so that the tier can take all keys that they evict.
+    fn is_congested(&self) -> bool {
+        if !self.is_evicting.get() {
+            return false;
+        }
+        let congested = self.with(|flash| flash.is_congested().then(|| flash.status())).flatten();
+        let Some(written_bytes) = congested.map(|it| it.written_bytes + it.disk_bytes) else {
+            self.is_evicting.set(false);
+            self.congested_since.set(None);
+            return false;
+        };
+        let now_us = runtime::clock::monotonic_us();
+        let unchanged = self.congested_since.get().filter(|(bytes, _)| *bytes == written_bytes);
+        let (_, since_us) = unchanged.unwrap_or((written_bytes, now_us));
+        self.congested_since.set(Some((written_bytes, since_us)));
+        now_us < since_us + CONGESTION_US_MAX
     }
 
     /// Records that a key was written or deleted.
@@ -129,6 +162,10 @@ impl DiskTier {
         result
     }
 
+    pub(super) fn is_enabled(&self) -> bool {
+        self.is_enabled.get()
+    }
+
     /// Returns `None` if no disk tier is configured.
     pub(super) fn status(&self) -> Option<Status> {
         match &*self.stage.borrow() {
@@ -155,6 +192,7 @@ impl DiskTier {
     /// Offers an item that was evicted from memory to the disk tier. A root is packed with its table.
     fn admit(&self, evicted: &Evicted<'_>, value_type: ValueType, table: Option<&ChunkTable>) {
         let Evicted { key, value, expires_at_ms, was_read } = *evicted;
+        self.is_evicting.set(true);
         if has_expired(expires_at_ms) {
             return; // A client may have seen it expired; a clock step back must not revive it.
         }
@@ -237,7 +275,14 @@ impl DiskTier {
 
     /// Starts to read a key's value. Returns `None` if the key is not on disk.
     fn read(&self, key: &[u8]) -> Option<oneshot::Receiver<ReadResult>> {
-        let ticket = self.with(|flash| flash.read(key))??;
+        self.begin_read(|flash| flash.read(key))
+    }
+
+    fn begin_read(
+        &self,
+        read: impl FnOnce(&mut Flash) -> Option<ReadTicket>,
+    ) -> Option<oneshot::Receiver<ReadResult>> {
+        let ticket = self.with(read)??;
         let (sender, receiver) = oneshot::channel();
         self.reads.borrow_mut().insert(ticket, sender);
         Some(receiver)

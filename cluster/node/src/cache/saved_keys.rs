@@ -12,6 +12,10 @@ impl LocalCache {
         self.store.replace(new_store(&self.context, &self.settings()))
     }
 
+    pub(crate) fn has_disk_tier(&self) -> bool {
+        self.disk_tier.is_enabled()
+    }
+
     pub(crate) fn is_unconfirmed(&self) -> bool {
         self.is_unconfirmed.get()
     }

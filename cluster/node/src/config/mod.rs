@@ -122,7 +122,7 @@ pub struct StartOptions {
 #[doc(hidden)]
 pub struct WarmRestartOptions {
     pub file: Box<dyn SaveFile>,
-    /// If false, the node saves and loads no keyspace, and removes a file that it finds.
+    /// If false, the node saves and loads only `cache`, and that only if it has a disk tier.
     pub is_enabled: bool,
     /// Saving ends this long after the shutdown has begun.
     pub shutdown_timeout: Duration,

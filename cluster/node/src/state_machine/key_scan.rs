@@ -41,7 +41,7 @@ pub(crate) const RETURNED_BYTES_MAX: usize = 1024 * 1024;
 
 /// A call ends once pattern matching may have taken this many steps, which is a matter of
 /// milliseconds.
-const MATCHING_STEPS_MAX: usize = 8 << 20;
+pub(crate) const MATCHING_STEPS_MAX: usize = 8 << 20;
 
 /// `DBSIZE` and `RANDOMKEY` pass over at most this many expired keys. If more are waiting to be
 /// removed, the others count as present, as all of them do for `DBSIZE` in Redis.

@@ -20,6 +20,9 @@ pub(super) struct Manifest {
     copies: Vec<ShardCopy>,
     #[prost(bool, tag = "5")]
     is_partial: bool,
+    /// Never 0, so the encoding is never empty.
+    #[prost(uint64, tag = "6")]
+    map_epoch: u64,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -51,6 +54,7 @@ impl Manifest {
             run_id: saved.run_id,
             copies: copies.collect(),
             is_partial: saved.is_partial,
+            map_epoch: map.epoch(),
         }
     }
 

@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use evenkeel_core::placement::catalog::KeyspaceId;
 use evenkeel_core::planted::PlantedBug;
+use evenkeel_core::primary_replica::SavedCopies;
 use evenkeel_engine::save_file::Stamp;
 use evenkeel_runtime as runtime;
 use evenkeel_runtime::clock::monotonic_us;
@@ -49,8 +50,11 @@ pub(crate) struct WarmRestart {
     stores: Rc<MemoryKeyspaces>,
     memory_pool: Rc<MemoryPool>,
     primary_replica: Rc<PrimaryReplica>,
-    /// `Some` from the start until the save, if the node saves its keys.
+    /// `Some` from the start until the save.
     options: RefCell<Option<WarmRestartOptions>>,
+    is_enabled: Cell<bool>,
+    /// `cache` is on disk anyway, so it is saved whatever the setting and the cluster version.
+    has_disk_tier: Cell<bool>,
     stop_begun_us: Cell<Option<u64>>,
 }
 
@@ -71,13 +75,17 @@ impl WarmRestart {
             memory_pool: Rc::clone(memory_pool),
             primary_replica: Rc::clone(primary_replica),
             options: RefCell::default(),
+            is_enabled: Cell::default(),
+            has_disk_tier: Cell::default(),
             stop_begun_us: Cell::default(),
         })
     }
 
     /// Loads the save file and removes it. Must be called before the node has tasks or clients.
     pub(crate) async fn load(self: &Rc<Self>, options: WarmRestartOptions) {
-        if options.is_enabled {
+        self.is_enabled.set(options.is_enabled);
+        self.has_disk_tier.set(self.stores.all().iter().any(|(_, cache)| cache.has_disk_tier()));
+        if options.is_enabled || self.has_disk_tier.get() {
             self.load_file(&*options.file).await;
         }
         if !PlantedBug::SaveFileReused.is_planted()
@@ -85,7 +93,7 @@ impl WarmRestart {
         {
             tracing::warn!(%error, "cannot remove the save file; no later start will use it");
         }
-        self.options.replace(Some(options).filter(|it| it.is_enabled));
+        self.options.replace(Some(options));
     }
 
     /// Returns once no restored key waits for the confirmed map.
@@ -95,21 +103,20 @@ impl WarmRestart {
         }
     }
 
-    /// Starts the shutdown timeout, unless it has started. Returns whether the node will save its keys.
+    /// Starts the shutdown timeout, unless it has started. Returns whether the node will save its shards.
     pub(crate) fn begin_stop(&self) -> bool {
         self.stop_begun_us.update(|begun_us| begun_us.or_else(|| Some(monotonic_us())));
-        self.will_save()
+        self.saves_all()
     }
 
     pub(crate) fn has_keys_to_save(&self) -> bool {
-        self.will_save() && self.stores.all().iter().any(|(_, cache)| !cache.store().is_empty())
+        !self.caches_to_save().is_empty()
     }
 
     /// Takes the keys out of the in-memory keyspaces and saves them. The log must be closed.
     pub(crate) async fn save(&self) {
         assert!(self.context.is_closing(), "a node that saves acknowledges no further write");
-        let will_save = self.will_save();
-        let Some(options) = self.options.take().filter(|_| will_save) else { return };
+        let Some(options) = self.options.take().filter(|_| self.has_keys_to_save()) else { return };
         let (manifest, sources) = self.take_keys();
         if sources.is_empty() {
             return;
@@ -131,8 +138,21 @@ impl WarmRestart {
         }
     }
 
-    fn will_save(&self) -> bool {
-        self.options.borrow().is_some() && self.context.supports(Feature::WarmRestarts)
+    fn saves_all(&self) -> bool {
+        self.is_enabled.get() && self.context.supports(Feature::WarmRestarts)
+    }
+
+    fn caches(&self) -> impl Iterator<Item = (KeyspaceId, Rc<LocalCache>)> {
+        self.stores.all().into_iter().map(|(id, cache)| (id.unwrap_or(CACHE_ID), cache))
+    }
+
+    fn caches_to_save(&self) -> Vec<(KeyspaceId, Rc<LocalCache>)> {
+        let has_cleared_cache = self.primary_replica.flush_all.has_cleared_cache();
+        let is_saved = |id: KeyspaceId| match id {
+            CACHE_ID => has_cleared_cache && (self.saves_all() || self.has_disk_tier.get()),
+            _ => self.saves_all(),
+        };
+        self.caches().filter(|(id, cache)| is_saved(*id) && !cache.store().is_empty()).collect()
     }
 
     async fn load_file(self: &Rc<Self>, file: &dyn SaveFile) {
@@ -153,7 +173,9 @@ impl WarmRestart {
         let mut copies = manifest.saved_copies();
         copies.copies.retain(|shard, _| caches.iter().any(|(id, _)| *id == shard.keyspace));
         copies.is_partial |= result.is_err() || copies.copies.len() < manifest.copy_count();
-        self.primary_replica.host.restore_copies(&copies);
+        if !copies.copies.is_empty() {
+            self.primary_replica.host.restore_copies(&copies);
+        }
         self.await_confirmed_map(&manifest, caches);
         let ms = (monotonic_us() - started_us) / 1_000;
         match result {
@@ -168,8 +190,10 @@ impl WarmRestart {
     fn caches_for(&self, manifest: &Manifest) -> Vec<(KeyspaceId, Rc<LocalCache>)> {
         let host = &self.primary_replica.host;
         let is_flushed = self.placement.map().catalog().flush_count() != manifest.flush_count;
-        let all = self.stores.all().into_iter().map(|(id, cache)| (id.unwrap_or(CACHE_ID), cache));
-        all.filter(|(id, _)| host.replicates(*id) || !is_flushed).collect()
+        let is_wanted = |id: KeyspaceId| self.is_enabled.get() || id == CACHE_ID;
+        self.caches()
+            .filter(|(id, _)| is_wanted(*id) && (host.replicates(*id) || !is_flushed))
+            .collect()
     }
 
     /// Makes the keys of the local keyspaces unconfirmed, unless no other node can have changed the map.
@@ -205,14 +229,10 @@ impl WarmRestart {
 
     /// Takes the stores that have keys, all in one instant, so that no transaction is saved in part.
     fn take_keys(&self) -> (Manifest, Vec<Source>) {
-        let PrimaryReplica { host, flush_all, .. } = &*self.primary_replica;
-        let copies = host.prepare_save();
+        let host = &self.primary_replica.host;
+        let copies = if self.saves_all() { host.prepare_save() } else { SavedCopies::default() };
         let (map, mut sources) = (self.placement.map().clone(), Vec::new());
-        for (id, cache) in self.stores.all() {
-            if cache.store().is_empty() || id.is_none() && !flush_all.has_cleared_cache() {
-                continue;
-            }
-            let id = id.unwrap_or(CACHE_ID);
+        for (id, cache) in self.caches_to_save() {
             let source = match map.catalog().get(id).filter(|_| host.replicates(id)) {
                 Some(entry) => {
                     Source::replicated(entry, cache.take_store(), &copies, self.context.replica())

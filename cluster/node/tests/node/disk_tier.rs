@@ -8,6 +8,7 @@ use evenkeel_engine::disk::memory::MemoryDisk;
 use evenkeel_engine::flash::Options;
 use evenkeel_engine::store::Eviction;
 use evenkeel_node::api::{Execution, KEYSPACE_CACHE, PendingReply, PipelineOrder};
+use evenkeel_node::command::scan;
 use evenkeel_node::config::{CacheDisk, ClusterConfig};
 use evenkeel_node::node::Node;
 use evenkeel_runtime as runtime;
@@ -89,10 +90,20 @@ async fn evict_to_disk(node: &Rc<Node>, prefix: &str, count: u64) {
     }
 }
 
-/// Fills memory with keys that are never read, which the disk tier does not admit.
+/// Fills memory with keys that are never read.
 async fn fill_with_unread_keys(node: &Rc<Node>) {
     for number in 0..200 {
         assert_eq!(run(node, &format!("SET idle{number} {}", value(number))).await, Reply::OK);
+    }
+}
+
+/// Fills the disk tier, so that it admits only keys that are read.
+async fn use_up_room(node: &Rc<Node>) {
+    for number in 0.. {
+        assert_eq!(run(node, &format!("SET old{number} {}", value(number))).await, Reply::OK);
+        if number % 100 == 0 && 100 < node.status().cache_disk.unwrap().refused_unread {
+            break;
+        }
     }
 }
 
@@ -292,6 +303,7 @@ fn incr_uses_the_fetched_value_after_eviction() {
     runtime::block_on(async {
         let mut disk = SlowDisk::default();
         let node = start_on(&cluster(1, 1), Box::new(disk.clone()), 1).await;
+        use_up_room(&node).await;
         for number in [5, 10] {
             assert_eq!(run(&node, &format!("SET counter {number}")).await, Reply::OK);
             assert_eq!(run(&node, "GET counter").await, Reply::bulk(number.to_string()));
@@ -315,6 +327,7 @@ fn a_stale_fetched_value_does_not_replace_a_newer_one() {
     runtime::block_on(async {
         let mut disk = SlowDisk::default();
         let node = start_on(&cluster(1, 1), Box::new(disk.clone()), 1).await;
+        use_up_room(&node).await;
         fill(&node).await;
         fill_with_unread_keys(&node).await;
         assert_eq!(run(&node, "SET z old").await, Reply::OK);
@@ -348,5 +361,105 @@ fn reply_size_counts_values_read_from_disk() {
         assert_eq!([size("k100"), size(&newest), size("absent")], [1 << 20, 0, 0]);
         let blind_write = OwnedCommand::of(&[b"SET", b"k100", b"v"]);
         assert_eq!(node.reply_size(KEYSPACE_CACHE, &parse(&blind_write.arguments()).unwrap()), 0);
+    });
+}
+
+/// Returns the keys of a whole scan. `between` runs after each call.
+async fn scan_all(node: &Rc<Node>, options: &str, mut between: impl AsyncFnMut()) -> Vec<String> {
+    let (mut cursor, mut keys) = (0, Vec::new());
+    loop {
+        let (next, page) =
+            scan::parts(run(node, &format!("SCAN {cursor} {options}")).await).unwrap();
+        keys.extend(page.into_iter().map(|key| match key {
+            Reply::Bulk(key) => String::from_utf8(key.to_vec()).unwrap(),
+            other => panic!("{other:?}"),
+        }));
+        if next == 0 {
+            keys.sort();
+            return keys;
+        }
+        cursor = next;
+        between().await;
+    }
+}
+
+#[test]
+fn a_scan_returns_each_key_once_while_keys_move_between_the_tiers() {
+    runtime::block_on(async {
+        let node = start(&cluster(1, 1), &MemoryDisk::new(), 1).await;
+        let long_key = format!("k{}", "x".repeat(4_095));
+        assert_eq!(run(&node, &format!("SET {long_key} {}", value(0).repeat(9))).await, Reply::OK);
+        let push = node.parse_and_invoke(
+            KEYSPACE_CACHE,
+            &[b"RPUSH", b"list", b"a"],
+            &PipelineOrder::new(),
+        );
+        assert!(matches!(push, Execution::Done(Reply::Integer(1))));
+        fill(&node).await;
+        let mut expected =
+            Vec::from_iter((0..KEY_COUNT).map(|key| format!("k{key}")).chain([long_key]));
+        expected.sort();
+        let size = Reply::Integer(KEY_COUNT as i64 + 2);
+        let mut key = 0;
+        let move_keys = async || {
+            for _ in 0..15 {
+                key = (key + 37) % KEY_COUNT;
+                let command =
+                    ["GET k{}", "EXPIRE k{} 999"][key % 2].replace("{}", &key.to_string());
+                assert!(!matches!(run(&node, &command).await, Reply::Null | Reply::Integer(0)));
+            }
+            assert_eq!(run(&node, "DBSIZE").await, size);
+        };
+        assert_eq!(scan_all(&node, "MATCH k*", move_keys).await, expected);
+        assert_eq!(scan_all(&node, "TYPE list", async || ()).await, ["list"]);
+        assert_eq!(run(&node, "KEYS l*").await, Reply::Array(vec![Reply::bulk("list")]));
+    });
+}
+
+#[test]
+fn a_scan_waits_for_a_loading_tier_and_removes_its_expired_keys() {
+    runtime::block_on(async {
+        let disk = MemoryDisk::new();
+        let node = start(&cluster(1, 1), &disk, 1).await;
+        assert_eq!(run(&node, "SET brief 1 PX 1000").await, Reply::OK);
+        fill(&node).await;
+        let on_disk = disk_keys(&node) as i64;
+        node.stop().await;
+        let mut slow = SlowDisk { disk: disk.process_killed(), ..SlowDisk::default() };
+        let node = start_recovering(&cluster(1, 1), Box::new(slow.clone()), 2).await;
+        slow.hold(true);
+        let size = begin(&node, "DBSIZE").await;
+        slow.release();
+        assert_eq!(size.await, Some(Reply::Integer(on_disk)));
+        while run(&node, "DBSIZE").await != Reply::Integer(on_disk - 1) {
+            scan_all(&node, "COUNT 1000", async || ()).await;
+            runtime::sleep(Duration::from_millis(50)).await;
+        }
+        assert_eq!(scan_all(&node, "COUNT 1000", async || ()).await.len() as i64, on_disk - 1);
+    });
+}
+
+/// The writes never wait for anything else, so only the tier can give its disk time.
+#[test]
+fn a_tier_takes_every_unread_key_until_it_is_full_and_again_after_a_flush() {
+    runtime::block_on(async {
+        let node = start(&cluster(1, 1), &MemoryDisk::new(), 1).await;
+        let load = async |keys: std::ops::Range<usize>| {
+            for key in keys {
+                assert_eq!(run(&node, &format!("SET k{key} {}", value(key))).await, Reply::OK);
+            }
+        };
+        for _ in 0..2 {
+            load(0..4_000).await;
+            assert_eq!(run(&node, "DBSIZE").await, Reply::Integer(4_000));
+            load(4_000..10_000).await;
+            assert_eq!(
+                run(&node, "GET k0").await,
+                Reply::bulk(value(0)),
+                "unread keys evict nothing"
+            );
+            assert_eq!(run(&node, "GET k9000").await, Reply::Null);
+            assert_eq!(run(&node, "FLUSHDB").await, Reply::OK);
+        }
     });
 }

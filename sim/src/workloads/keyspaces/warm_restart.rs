@@ -4,6 +4,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use evenkeel_core::placement::catalog::Mode;
 use evenkeel_runtime::simulated;
 use evenkeel_wire::reply::Reply;
 
@@ -63,7 +64,7 @@ async fn run_restarts(world: &World, random: &mut Random) -> Option<()> {
         injector::kill(world, *node, KillMode::Process, Duration::ZERO);
     }
     read(world, Expected::ValueOrMiss(2), all.clone()).await?;
-    if all.len() < 3 {
+    if all.len() < 3 || flush_needs_every_node(world) {
         return Some(());
     }
 
@@ -85,6 +86,12 @@ async fn run_restarts(world: &World, random: &mut Random) -> Option<()> {
     probe::run(world, read_alone).await.then_some(())?;
     start(world, &others, random).await;
     read(world, Expected::Value(4), others).await
+}
+
+fn flush_needs_every_node(world: &World) -> bool {
+    let nodes = world.hosts.iter().filter_map(|host| host.node.borrow().upgrade());
+    let mut keyspaces = nodes.flat_map(|node| node.keyspaces());
+    keyspaces.any(|it| it.mode == Mode::MultiMaster || it.mode.is_durable() && it.replicas < 3)
 }
 
 /// Stops nodes in a drawn order. Each is signalled at once, after a pause, or when the one before it has exited.

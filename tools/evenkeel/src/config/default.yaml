@@ -148,7 +148,7 @@ keyspaces:
     ttl_jitter_percent: 0
     # See keyspaces.default.ordered.
     ordered: false
-    # Size of the disk tier, 64 MiB to 1024 GiB. 0 disables it. Evicted keys that have been read are
+    # Size of the disk tier, 64 MiB to 1024 GiB. 0 disables it. Keys that are evicted from memory are
     # stored in `node.dir`/cache and loaded back on access. They survive a restart.
     disk_max: 0
     # Maximum bytes written to the disk tier per second, to limit SSD wear. 0 means no limit.

@@ -24,10 +24,9 @@ use crate::cache::disk_tier::fetched::FetchedValues;
 use crate::cache::disk_tier::{DiskTier, Stage, has_expired, reads_overtake};
 use crate::cache::{LocalCache, Scope};
 use crate::command::transaction::Transaction;
-use crate::command::{AllKeys, Invocation, OwnedInvocation};
+use crate::command::{Invocation, OwnedInvocation};
 use crate::config::CacheDisk;
 use crate::pipeline::{Entry, Kind, PipelineOrder, Slots};
-use crate::state_machine::{SCANNED_COUNT_MAX, list_keys};
 
 /// Counts a command in `DiskTier::waiting` until it is dropped.
 struct WaitGuard(Rc<DiskTier>);
@@ -45,10 +44,10 @@ impl LocalCache {
         order: &PipelineOrder,
     ) -> Execution {
         self.discard_unconfirmed();
-        if let Some(AllKeys::Keys { pattern }) = command.over_all_keys()
-            && SCANNED_COUNT_MAX < self.store().len()
+        if let Some(request) = command.over_all_keys()
+            && self.is_listed_in_steps(request)
         {
-            return self.execute_keys_in_pages(pattern.to_vec(), order);
+            return self.execute_listing(command.into_owned(), order);
         }
         if (self.disk_tier.is_unused()
             || !self.must_wait(command, AccessIntent::of(command), order))
@@ -139,6 +138,7 @@ impl LocalCache {
             "loaded the disk tier of the keyspace `cache`"
         );
         self.disk_tier.finish_loading(flash).await;
+        drop(runtime::spawn(Rc::clone(&self).mark_keys_in_memory()));
         let mut events = Vec::new();
         loop {
             let polled = poll_fn(|context| match &mut *self.disk_tier.stage.borrow_mut() {
@@ -173,9 +173,9 @@ impl LocalCache {
         disk_tier.blocks_read(order) || command.keys().any(needs_disk)
     }
 
-    fn execute_keys_in_pages(
+    fn execute_listing(
         self: &Rc<Self>,
-        pattern: Vec<u8>,
+        command: OwnedInvocation,
         order: &PipelineOrder,
     ) -> Execution {
         let waiting = WaitGuard::new(&self.disk_tier);
@@ -187,9 +187,7 @@ impl LocalCache {
                 Entry::Now(permit) => Some(permit),
                 Entry::Later(receiver) => receiver.await.ok(),
             };
-            let read_page =
-                async |scan: &OwnedInvocation| this.execute_now(&scan.borrowed(), &mut |_, _| ());
-            list_keys(&pattern, read_page).await
+            this.list(&command.borrowed()).await
         }))
     }
 

@@ -8,13 +8,14 @@ use evenkeel_core::placement::slots;
 use evenkeel_engine::ValueType;
 use evenkeel_engine::flash::{Found, Position};
 use evenkeel_engine::store::{self, Store, Value};
+use evenkeel_runtime as runtime;
 use evenkeel_wire::reply::Reply;
 use tokio::sync::oneshot;
 
 use crate::cache::LocalCache;
 use crate::cache::disk_tier::access::AccessIntent;
 use crate::cache::disk_tier::fetched::{ChangeWatch, FetchedValues};
-use crate::cache::disk_tier::has_expired;
+use crate::cache::disk_tier::{POLL_INTERVAL, has_expired};
 use crate::evaluation::REPLY_SIZE_MAX;
 use crate::evaluation::events::Event;
 use crate::pipeline::Permit;
@@ -82,6 +83,9 @@ impl LocalCache {
         intents: &BTreeMap<Bytes, AccessIntent>,
         mut fetched: FetchedValues,
     ) -> Result<FetchedValues, Reply> {
+        while self.disk_tier.is_congested() {
+            runtime::sleep(POLL_INTERVAL).await;
+        }
         loop {
             if self.fetch_all(intents, &mut fetched).await? {
                 continue; // Other commands may have changed keys during the wait.
@@ -185,6 +189,8 @@ impl LocalCache {
             && store.fits(key.len(), value.len())
         {
             let version = self.next_version();
+            // First, because the put may evict the key again.
+            self.disk_tier.with(|flash| flash.mark_in_memory(key));
             store.assume_miss(slots::slot(key), key);
             store.put_typed(
                 slots::slot(key),
