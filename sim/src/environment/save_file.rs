@@ -16,9 +16,15 @@ use crate::simulation::{World, world};
 /// One file in this many is damaged.
 const FILES_PER_DAMAGE: u64 = 4;
 
-/// The content and the id of the file, if there is one.
+/// The place of the file.
 #[derive(Clone, Default)]
-pub(crate) struct SavedKeys(Rc<RefCell<Option<(Vec<u8>, u64)>>>);
+pub(crate) struct SavedKeys(Rc<RefCell<Option<File>>>);
+
+#[derive(Clone)]
+struct File {
+    content: Vec<u8>,
+    id: u64,
+}
 
 /// Returns the options for one start of a node.
 pub(crate) fn options(world: &World, index: NodeIndex) -> WarmRestartOptions {
@@ -34,7 +40,7 @@ impl SavedKeys {
 
 impl SaveFile for SavedKeys {
     fn open(&self) -> io::Result<Option<(Box<dyn Read>, u64)>> {
-        let Some((mut content, id)) = self.0.borrow().clone() else { return Ok(None) };
+        let Some(File { mut content, id }) = self.0.borrow().clone() else { return Ok(None) };
         let world = world();
         let mut random = Random::new(world.plan.seed, &format!("save file {id}"));
         let is_spared =
@@ -48,7 +54,7 @@ impl SaveFile for SavedKeys {
 
     fn create(&self) -> io::Result<(Box<dyn Write>, u64)> {
         let id = simulated::now_ns();
-        self.0.replace(Some((Vec::new(), id)));
+        self.0.replace(Some(File { content: Vec::new(), id }));
         Ok((Box::new(self.clone()), id))
     }
 
@@ -60,7 +66,7 @@ impl SaveFile for SavedKeys {
 
 impl Write for SavedKeys {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0.borrow_mut().as_mut().ok_or(io::ErrorKind::NotFound)?.0.write(bytes)
+        self.0.borrow_mut().as_mut().ok_or(io::ErrorKind::NotFound)?.content.write(bytes)
     }
 
     fn flush(&mut self) -> io::Result<()> {
