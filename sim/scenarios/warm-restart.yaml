@@ -1,4 +1,4 @@
-about: Nodes stop and return in overlapping orders, with some save files damaged. A planned restart then keeps every key.
+about: Nodes stop and return in overlapping orders. A planned restart of all must keep every key.
 nodes: 3
 lasts: 5s
 clients: 1

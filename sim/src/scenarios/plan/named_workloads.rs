@@ -355,8 +355,8 @@ mod tests {
 
     #[test]
     fn some_seeds_have_each_workload_but_none_with_flushdb() {
-        let plans =
-            (0..300).flat_map(|seed| [plan(seed, Scenario::Swarm), small::plan(seed, None)]);
+        let plans = (0..300).map(|seed| plan(seed, Scenario::Swarm));
+        let plans = plans.chain((0..900).map(|seed| small::plan(seed, None)));
         let all = Vec::from_iter(plans.map(|plan| plan.knobs));
         for (index, workload) in NamedWorkload::all().enumerate() {
             assert_eq!(workload as usize, index, "the table is in the order of the variants");

@@ -137,7 +137,7 @@ const NEEDS: &[(&str, &[Need])] = &[
          primary-replica/refill-paused primary-replica/table- primary-replica/write-",
         &[SmallSteps],
     ),
-    ("primary-replica/handover-", &[Cause(Family::Terminations)]),
+    ("primary-replica/handover- primary-replica/saved-", &[Cause(Family::Terminations)]),
     ("primary-replica/batch", &[Cause(Family::Resets)]),
     ("primary-replica/request-relayed tracking/peer- tracking/subs", &[Cause(Family::Pairs)]),
     ("multi-master/move- multi-master/keys-handed- multi-master/layout-", DRAINS),
