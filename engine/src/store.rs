@@ -94,7 +94,9 @@ const SLOTS_PER_GROUP: usize = 128;
 /// it was used.
 const CHANCES_MAX: usize = 256;
 /// The arena is not compacted while less than one part in this many is dead.
-const DEAD_PARTS_MIN: u64 = 8;
+const DEAD_PARTS_MIN: u64 = 11;
+/// Nor is it for fewer dead bytes, unless memory is short. A small store would copy its keys with every write.
+const DEAD_BYTES_MIN: u64 = 32 * 1024;
 const USUAL: Effort = Effort { parts: DEAD_PARTS_MIN as u32, scan_max: 32 };
 /// The effort used when a write would otherwise be refused.
 const URGENT: Effort = Effort { parts: 128, scan_max: 4_096 };
@@ -598,7 +600,7 @@ impl Store {
     pub fn footprint(&self, slot: u16, key: &[u8]) -> Option<u64> {
         let address = self.find(slot, Tag::of(self.hash(key)), key)?;
         let header = self.header(address);
-        let size = header.item_size(self.tier, self.arena.queue(address).has_values()) as u64;
+        let size = header.stored_size(self.arena.queue(address).has_values()) as u64;
         let deadline = if header.expires_at_ms == 0 { 0 } else { deadlines::ENTRY_BYTES };
         let shared = self.index_bytes() + self.ordered_index_bytes();
         let table = self.table_of(slot, key).map_or(0, ChunkTable::bytes);

@@ -168,7 +168,7 @@ impl Arena {
             if !header.is_dead {
                 addresses.push(join(number as u32, offset));
             }
-            offset += header.item_size(self.tier, segment.queue.has_values());
+            offset += header.stored_size(segment.queue.has_values());
         }
         addresses
     }
@@ -194,6 +194,11 @@ impl Arena {
     /// Returns the dead bytes of a chain.
     pub(super) fn dead(&self, queue: Queue) -> u64 {
         self.chains[queue as usize].dead
+    }
+
+    /// Returns the dead bytes of all chains.
+    pub(super) fn dead_bytes(&self) -> u64 {
+        self.chains.iter().map(|chain| chain.dead).sum()
     }
 
     /// Returns the number of live items in a chain.
@@ -249,12 +254,39 @@ impl Arena {
         join(number, offset)
     }
 
+    /// Replaces the newest item of a chain with one of `size` bytes at the same address; `write` appends it. Returns
+    /// `false` and changes nothing for any other item, or if the new one does not fit.
+    pub(super) fn replace_newest(
+        &mut self,
+        address: ItemAddress,
+        size: usize,
+        write: impl FnOnce(&mut Vec<u8>),
+    ) -> bool {
+        let (number, offset) = split(address);
+        let segment = &mut self.segments[number as usize];
+        let chain = &mut self.chains[segment.queue as usize];
+        if number != chain.newest || segment.is_closed || SHARED_ITEM_BYTES_MAX < size {
+            return false;
+        }
+        let header = Header::read(self.tier, &segment.items[offset..]);
+        let old_size = header.stored_size(segment.queue.has_values());
+        let is_last = offset + old_size == segment.items.len();
+        if !is_last || SHARED_ITEM_BYTES_MAX < old_size || old_size + segment.remaining() < size {
+            return false;
+        }
+        segment.items.truncate(offset);
+        write(&mut segment.items);
+        assert!(segment.items.len() == offset + size, "the item has the announced size");
+        chain.bytes = chain.bytes + size as u64 - old_size as u64;
+        true
+    }
+
     /// Marks an item as dead, and frees its segment if no live item remains.
     pub(super) fn kill(&mut self, address: ItemAddress) {
         let (number, offset) = split(address);
         let segment = &mut self.segments[number as usize];
         let header = Header::read(self.tier, &segment.items[offset..]);
-        let size = header.item_size(self.tier, segment.queue.has_values());
+        let size = header.stored_size(segment.queue.has_values());
         item::kill(&mut segment.items[offset..]);
         segment.dead += size as u32;
         let queue = segment.queue;
@@ -285,7 +317,7 @@ impl Arena {
             if !header.is_dead {
                 return Some(join(number, offset));
             }
-            self.consume(queue, header.item_size(self.tier, queue.has_values()));
+            self.consume(queue, header.stored_size(queue.has_values()));
         }
     }
 
@@ -303,7 +335,7 @@ impl Arena {
     pub(super) fn requeue(&mut self, address: ItemAddress, to: Queue, usage: u8) -> ItemAddress {
         let (number, offset) = split(address);
         let header = Header::read(self.tier, self.item(address));
-        let size = header.item_size(self.tier, self.queue(address).has_values());
+        let size = header.stored_size(self.queue(address).has_values());
         let target = self.segment_for(to, size);
         self.chains[to as usize].add(size);
         let at = self.segments[target as usize].items.len();
@@ -363,7 +395,7 @@ impl Arena {
         let mut offset = segment.consumed as usize;
         while offset < items.len() {
             let header = Header::read(self.tier, &items[offset..]);
-            let size = header.item_size(self.tier, queue.has_values());
+            let size = header.stored_size(queue.has_values());
             if !header.is_dead {
                 let item = &items[offset..offset + size];
                 let output = self.output(queue, number, size);

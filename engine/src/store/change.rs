@@ -6,8 +6,8 @@ use super::deadlines::Deadlines;
 use super::item::{self, Header};
 use super::policy::{Decision, QueueSizes, Rule};
 use super::{
-    CHANCES_MAX, ChunkTable, DEAD_PARTS_MIN, Evicted, Eviction, Found, QUEUES, RECLAIMED_COUNT_MAX,
-    Removal, SLOTS_PER_GROUP, Store, Tier, URGENT, USUAL, Value,
+    CHANCES_MAX, ChunkTable, DEAD_BYTES_MIN, DEAD_PARTS_MIN, Evicted, Eviction, Found, QUEUES,
+    RECLAIMED_COUNT_MAX, Removal, SLOTS_PER_GROUP, Store, Tier, URGENT, USUAL, Value,
 };
 use crate::ValueType;
 use crate::bugs::{Bug, planted};
@@ -219,8 +219,14 @@ impl Store {
             }
         }
         if queue == old_queue {
-            let item = self.arena.item_mut(address);
-            if header.write_over(self.tier, &old, value.unwrap_or_default(), item) {
+            let (tier, bytes) = (self.tier, value.unwrap_or_default());
+            if header.write_over(tier, &old, bytes, self.arena.item_mut(address)) {
+                return;
+            }
+            // A key is often given its TTL or more elements right after its creation.
+            let size = header.item_size(tier, value.is_some());
+            let write = |items: &mut Vec<u8>| header.write(tier, key, bytes, items);
+            if self.arena.replace_newest(address, size, write) {
                 return;
             }
         }
@@ -495,24 +501,25 @@ impl Store {
         self.arena.kill(address);
     }
 
-    /// Performs one step of arena compaction if half of the arena is dead, or a smaller part while
-    /// memory is short. If the store `may_fill_up`, memory counts as short earlier. Returns `false` if
-    /// there was nothing to do.
+    /// Performs one step of arena compaction if enough of the arena is dead. A few dead items are left alone unless
+    /// memory is short, which a store that `may_fill_up` is earlier. Returns `false` if there was nothing to do.
     pub(super) fn compact_step(&mut self) -> bool {
+        if !self.is_fragmented(DEAD_PARTS_MIN) {
+            return false;
+        }
         let enough = match self.may_fill_up() {
             true => self.memory_bytes_max / DEAD_PARTS_MIN * (DEAD_PARTS_MIN - 1),
             false => self.enforced_bytes_max,
         };
-        let is_short = enough < self.bytes_used();
-        let parts = if is_short { DEAD_PARTS_MIN } else { 2 };
-        self.is_fragmented(parts) && self.compact(USUAL)
+        let is_worthwhile = DEAD_BYTES_MIN <= self.arena.dead_bytes() || enough < self.bytes_used();
+        is_worthwhile && self.compact(USUAL)
     }
 
     /// Removes flushed keys and compacts the arena, if that may free `bytes` bytes.
     pub fn reclaim(&mut self, bytes: u64) {
         let wanted = self.bytes_used().saturating_sub(bytes);
         self.reclaim_flushed(bytes);
-        let dead: u64 = QUEUES.map(|queue| self.arena.dead(queue)).into_iter().sum();
+        let dead = self.arena.dead_bytes();
         let mut compacted = 0;
         while bytes <= dead && wanted < self.bytes_used() && compacted < RECLAIMED_COUNT_MAX {
             if !self.compact(URGENT) {
@@ -524,7 +531,7 @@ impl Store {
 
     /// Returns whether at least one part in `parts` of the arena is dead.
     pub(super) fn is_fragmented(&self, parts: u64) -> bool {
-        let dead: u64 = QUEUES.map(|queue| self.arena.dead(queue)).into_iter().sum();
+        let dead = self.arena.dead_bytes();
         let bytes: u64 = QUEUES.map(|queue| self.arena.bytes(queue)).into_iter().sum();
         0 < dead && bytes <= dead * parts
     }

@@ -8,7 +8,8 @@
 //!                      MemoryOnly: was read
 //!    1     flags       bit 7: dead, bit 6: has a deadline, bits 0–5: key_size, 63 if it follows
 //!    –, …  key_size    varint, only if it does not fit into the flags
-//!    …     value_size  varint; bits 32–39 are the value type
+//!    …     value_size  varint; bits 32–39 are the value type. It has extra bytes if the header has
+//!                      replaced a longer one
 //!    4, …  version     MemoryOnly: the low 32 bits; BackedByLog: varint, all 64 bits
 //!    –, 8  deadline    Unix milliseconds, only if the key expires
 //!    –, …  pointer     BackedByLog: varints segment, offset, size, operation
@@ -95,7 +96,13 @@ impl Header {
         u64::from(self.key_size) + u64::from(self.value_size)
     }
 
-    /// Returns the item's size in memory, in bytes.
+    /// Returns the size of the item that this header was read from, in bytes.
+    pub(super) fn stored_size(&self, is_resident: bool) -> usize {
+        let value_size = if is_resident { self.value_size as usize } else { 0 };
+        self.key_at as usize + self.key_size as usize + value_size
+    }
+
+    /// Returns the size of the item that `write` appends, in bytes.
     pub(super) fn item_size(&self, tier: Tier, is_resident: bool) -> usize {
         let is_short = self.key_size < u32::from(KEY_SIZE_FOLLOWS);
         let key_size = if is_short { 0 } else { varint_size(self.key_size.into()) };
@@ -116,14 +123,14 @@ impl Header {
 
     /// Appends the item to `target`. `value` is empty if only the log holds it.
     pub(super) fn write(&self, tier: Tier, key: &[u8], value: &[u8], target: &mut Vec<u8>) {
-        let (bytes, size) = self.encode(tier);
+        let (bytes, size) = self.encode(tier, 0);
         target.extend_from_slice(&bytes[..size]);
         target.extend_from_slice(key);
         target.extend_from_slice(value);
     }
 
     /// Overwrites the header and value of an item with the same key and the header `old`. Returns
-    /// `false` and changes nothing unless the sizes match exactly.
+    /// `false` and changes nothing unless the value has the same size and the header is no longer.
     pub(super) fn write_over(
         &self,
         tier: Tier,
@@ -131,17 +138,18 @@ impl Header {
         value: &[u8],
         item: &mut [u8],
     ) -> bool {
-        let (bytes, size) = self.encode(tier);
-        if size != old.key_at as usize || self.value_size != old.value_size {
+        let size = self.item_size(tier, false) - self.key_size as usize;
+        if (old.key_at as usize) < size || self.value_size != old.value_size {
             return false;
         }
+        let (bytes, size) = self.encode(tier, old.key_at as usize - size);
         item[..size].copy_from_slice(&bytes[..size]);
         item[size + self.key_size as usize..][..value.len()].copy_from_slice(value);
         true
     }
 
-    /// Returns the encoded header and its length.
-    fn encode(&self, tier: Tier) -> ([u8; HEADER_SIZE_MAX], usize) {
+    /// Returns the encoded header and its length, which includes `padding` extra bytes.
+    fn encode(&self, tier: Tier, padding: usize) -> ([u8; HEADER_SIZE_MAX], usize) {
         let mut target = Target { bytes: [0; HEADER_SIZE_MAX], size: 0 };
         let is_short = self.key_size < u32::from(KEY_SIZE_FOLLOWS);
         let mut flags = if is_short { self.key_size as u8 } else { KEY_SIZE_FOLLOWS };
@@ -154,6 +162,10 @@ impl Header {
             target.push_varint(self.key_size.into());
         }
         target.push_varint(self.typed_size());
+        for _ in 0..padding {
+            target.bytes[target.size - 1] |= 0x80;
+            target.push_byte(0);
+        }
         match tier {
             Tier::MemoryOnly => target.push(&(self.version as u32).to_le_bytes()),
             Tier::BackedByLog => target.push_varint(self.version),
@@ -211,11 +223,6 @@ impl Header {
     /// Returns the key of the item that this header was read from.
     pub(super) fn key<'a>(&self, item: &'a [u8]) -> &'a [u8] {
         &item[self.key_at as usize..][..self.key_size as usize]
-    }
-
-    /// Returns the item's size, assuming that it includes its value.
-    pub(super) fn end(&self) -> usize {
-        (self.key_at + self.key_size) as usize + self.value_size as usize
     }
 
     /// Returns the value of the item that this header was read from. The item must include it.

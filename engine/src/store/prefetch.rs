@@ -75,7 +75,7 @@ impl Store {
             .fold(0, |seen, byte| seen ^ u64::from(*byte));
 
         for item in items.iter_mut().filter(|item| !item.is_empty()) {
-            *item = &item[..Header::read(self.tier, item).end().min(item.len())];
+            *item = &item[..Header::read(self.tier, item).stored_size(true).min(item.len())];
         }
         for item in items {
             let lines = (1..LINE_COUNT_MAX).filter_map(|line| item.get(line * LINE_SIZE));

@@ -326,6 +326,41 @@ fn overhead_per_entry_is_at_most_22_bytes() {
 
 /// The history that `auto` keeps stays within the budget under a read-only workload.
 #[test]
+fn a_change_of_the_newest_key_or_of_a_ttl_leaves_no_dead_bytes() {
+    for tier in [Tier::MemoryOnly, Tier::BackedByLog] {
+        let mut store = new(tier, PLENTY);
+        let mut write = |number: u16, size: usize, version: u64, expires_at_ms: u64| {
+            let (key, pointer) = (number.to_le_bytes(), pointer(tier, 4));
+            store.put(slot_of(&key), &key, &vec![7; size], version, expires_at_ms, pointer);
+            let found = store.peek(slot_of(&key), &key).unwrap();
+            assert_eq!((found.size as usize, found.expires_at_ms), (size, expires_at_ms));
+            assert_eq!(store.arena.dead_bytes(), 0, "{tier:?}, {number}");
+        };
+        for number in 0..100 {
+            for (size, expires_at_ms) in [(10, 0), (200, 0), (200, 9), (50, 9)] {
+                write(number, size, 1 << 20, expires_at_ms);
+            }
+        }
+        for (version, expires_at_ms) in [(1, 8), (2, 0), (1 << 20, 7)] {
+            (0..100).for_each(|number| write(number, 50, version, expires_at_ms));
+        }
+    }
+}
+
+#[test]
+fn less_than_a_tenth_of_the_arena_is_dead_while_sizes_change() {
+    let mut store = new(Tier::MemoryOnly, PLENTY);
+    for step in 0..60_000_u32 {
+        let random = index::hash(&step.to_le_bytes());
+        let key = (random as u16 % 10_000).to_le_bytes();
+        store.put(slot_of(&key), &key, &vec![7; 50 + (random >> 32) as usize % 200], 1, 0, None);
+        let bytes: u64 = QUEUES.map(|queue| store.arena.bytes(queue)).into_iter().sum();
+        let dead = store.arena.dead_bytes();
+        assert!(dead < (bytes / 10).max(2 * DEAD_BYTES_MIN), "{step}: {dead} of {bytes}");
+    }
+}
+
+#[test]
 fn lookups_alone_do_not_exceed_the_budget() {
     for budget in [20_000, 100_000, 1_000_000] {
         let mut store = Store::new(options(Tier::MemoryOnly, budget, Eviction::Auto));

@@ -53,10 +53,11 @@ proptest! {
     }
 
     #[test]
-    fn an_item_is_overwritten_only_if_the_sizes_match(
+    fn an_item_is_overwritten_only_if_it_keeps_its_size(
         (old, key, value) in any_header(),
         version: u64,
         size_change in 0_usize..2,
+        expires_at_ms in prop_oneof![Just(0), any::<u64>()],
     ) {
         for tier in [Tier::MemoryOnly, Tier::BackedByLog] {
             let mut item = Vec::new();
@@ -64,13 +65,15 @@ proptest! {
             let before = item.clone();
             let old = Header::read(tier, &item);
             let new_value = vec![b'n'; value.len() + size_change];
-            let new = Header::new(&key, new_value.len(), version, old.expires_at_ms, old.pointer);
-            let fits = new.item_size(tier, true) == item.len()
-                && new.encode(tier).1 == old.key_at as usize;
+            let new = Header::new(&key, new_value.len(), version, expires_at_ms, old.pointer);
+            let fits = size_change == 0 && new.item_size(tier, true) <= item.len();
             prop_assert_eq!(new.write_over(tier, &old, &new_value, &mut item), fits);
             if fits {
                 let read = Header::read(tier, &item);
                 prop_assert_eq!((read.key(&item), read.value(&item)), (&key[..], &new_value[..]));
+                prop_assert_eq!(super::key(tier, &item), &key[..]);
+                prop_assert_eq!(read.expires_at_ms, expires_at_ms);
+                prop_assert_eq!(read.stored_size(true), item.len());
             } else {
                 prop_assert_eq!(item, before);
             }
