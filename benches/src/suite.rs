@@ -9,7 +9,7 @@ use clap::builder::PossibleValuesParser;
 use clap::{Args, Parser};
 
 use self::cases::{Baseline, Case};
-use self::table::Table;
+use self::table::{Column, Table};
 use crate::console::say;
 use crate::error::BenchError;
 use crate::load::{self, PaceArguments, Verb};
@@ -18,7 +18,9 @@ use crate::target::{self, ServerArguments, Target};
 use crate::workload::{Mix, WorkloadArguments};
 
 mod cases;
+mod client;
 mod commands;
+mod memory;
 mod table;
 
 /// The warm-up before each measurement, as a share of the measurement.
@@ -62,6 +64,21 @@ struct Load {
 
 /// It holds about a tenth of the values of `disk-get`.
 const SMALL_BUDGET_MIB: u64 = 16;
+
+/// Cases that share a table, in which each has columns.
+struct Group {
+    /// Each case has the name and the number of its keyspace.
+    cases: &'static [(Case, (&'static str, u8))],
+    run: RunCase,
+    table: fn(&[Column]) -> String,
+}
+
+type RunCase = fn(&Case, (&str, u8), &[Peer], &SuiteArguments) -> Result<Vec<Column>, BenchError>;
+
+const GROUPS: &[Group] = &[
+    Group { cases: commands::ALL, run: commands::run, table: commands::table },
+    Group { cases: memory::ALL, run: memory::run, table: memory::table },
+];
 
 /// An installed server of another system.
 struct Peer {
@@ -111,20 +128,22 @@ pub(crate) fn run(arguments: &SuiteArguments) -> Result<(), BenchError> {
         table.text().clone_into(&mut text);
         std::fs::write(&file, &text).map_err(BenchError::file(&file))?;
     }
-    let preceding = if text.is_empty() { String::new() } else { format!("{text}\n") };
-    let mut columns = Vec::new();
-    for (case, keyspace) in commands::ALL.iter().filter(|(case, _)| is_selected(case)) {
-        say(&format!("\n{}: {}", case.name, case.title));
-        columns.extend(commands::run(case, *keyspace, &peers, arguments)?);
-        text = format!("{preceding}{}", commands::table(&columns));
-        std::fs::write(&file, &text).map_err(BenchError::file(&file))?;
+    for group in GROUPS {
+        let preceding = if text.is_empty() { String::new() } else { format!("{text}\n") };
+        let mut columns = Vec::new();
+        for (case, keyspace) in group.cases.iter().filter(|(case, _)| is_selected(case)) {
+            say(&format!("\n{}: {}", case.name, case.title));
+            columns.extend((group.run)(case, *keyspace, &peers, arguments)?);
+            text = format!("{preceding}{}", (group.table)(&columns));
+            std::fs::write(&file, &text).map_err(BenchError::file(&file))?;
+        }
     }
     say(&format!("\n{text}\nThe reports are in {}.", arguments.report.display()));
     Ok(())
 }
 
 fn all_cases() -> impl Iterator<Item = &'static Case> {
-    cases::ALL.iter().chain(commands::ALL.iter().map(|(case, _)| case))
+    cases::ALL.iter().chain(GROUPS.iter().flat_map(|group| group.cases).map(|(case, _)| case))
 }
 
 fn run_case(

@@ -5,28 +5,26 @@
 //! time comes from the scheduler's counters, from the first request to the last reply.
 
 use std::borrow::Cow;
-use std::iter::{once, zip};
-use std::time::Duration;
+use std::iter::zip;
 
 use clap::Parser;
 
 use super::cases::{Baseline, Case, Measure};
-use super::table::{ratio, rounded};
+use super::client::{Client, REPLY_TIMEOUT};
+use super::table::{self, Column, geometric_mean, ratio, rounded};
 use super::{Load, Peer, Role, Subject, SuiteArguments, WARM_UP_SHARE, in_turn, start_subjects};
 use crate::console::say;
 use crate::error::BenchError;
 use crate::load::{self, Operation, PaceArguments, Place, Source, Verb, Window};
 use crate::report::{Tally, median};
 use crate::resp::{self, Outcome};
-use crate::talk::{Reply, Talk};
 use crate::workload::Random;
-use crate::{clock, cpu, target};
+use crate::{clock, cpu};
 
 /// Number of elements in a collection, and of distinct keys.
 const ELEMENT_COUNT: u64 = 10_000;
 /// Number of elements that one command of the fill adds.
 const FILL_BATCH: u64 = 500;
-const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
 const RATE_LIMIT: &str = "local count = redis.call('INCR', KEYS[1]) \
     if count == 1 then redis.call('EXPIRE', KEYS[1], 60) end return count";
 
@@ -67,9 +65,6 @@ pub(super) const ALL: &[(Case, (&str, u8))] = &[(SHARED, ("shared", 2)), (DEFAUL
 
 /// A server's CPU microseconds per operation, by kind and round.
 type Costs = [Vec<f64>; KINDS.len()];
-
-/// A heading, a cell for each kind, and their geometric mean.
-pub(super) struct Column(Vec<String>);
 
 /// Generates one kind of command for a fixed time.
 struct Requests<'a> {
@@ -128,25 +123,7 @@ pub(super) fn run(
 
 /// Waits until the keyspace accepts writes, and creates the collections.
 fn fill(subject: &Subject) -> Result<(), BenchError> {
-    let place = &subject.target.place;
-    let what = format!("cannot fill {}", subject.name);
-    let failed = |error| BenchError::server(&what, error);
-    let mut client = Talk::open(place.addresses[0], REPLY_TIMEOUT).map_err(failed)?;
-    let mut execute = |commands: &[String]| {
-        let mut output = Vec::new();
-        for command in commands {
-            resp::command(&command.split(' ').map(str::as_bytes).collect::<Vec<_>>(), &mut output);
-        }
-        client.send(&output).map_err(failed)?;
-        commands.iter().try_for_each(|_| match client.reply().map_err(failed)? {
-            Reply::Refused(refusal) => Err(BenchError::server(&what, refusal)),
-            _ => Ok(()),
-        })
-    };
-    target::wait_until(&format!("{} accepts writes", subject.name), || {
-        execute(&[format!("SELECT {}", place.keyspace)]).is_ok()
-            && execute(&["SET ready 1".to_owned()]).is_ok()
-    })?;
+    let mut client = Client::open(subject)?;
     for batch in 0..ELEMENT_COUNT / FILL_BATCH {
         let [mut hash, mut list, mut set, mut sorted_set] =
             ["HSET hash", "RPUSH list", "SADD set", "ZADD zset"].map(str::to_owned);
@@ -160,7 +137,7 @@ fn fill(subject: &Subject) -> Result<(), BenchError> {
             commands.push(format!("XADD stream * job {offset}"));
         }
         commands.extend([hash, list, set, sorted_set]);
-        execute(&commands)?;
+        client.execute(&commands)?;
     }
     Ok(())
 }
@@ -222,7 +199,7 @@ impl Column {
     fn costs(heading: String, own: &Costs) -> Column {
         let medians = own.iter().map(|rounds| median(rounds.iter().copied()));
         let mean = geometric_mean(medians.clone());
-        Column(once(heading).chain(medians.chain([mean]).map(rounded)).collect())
+        Column { heading, cells: medians.chain([mean]).map(rounded).collect() }
     }
 
     fn ratios(heading: String, own: &Costs, other: Option<&Costs>) -> Column {
@@ -233,27 +210,12 @@ impl Column {
                 median(zip(own_rounds, other_rounds).map(|(own, other)| own / other))
             })))
         });
-        Column(once(heading).chain(cells).chain([mean]).collect())
+        Column { heading, cells: cells.chain([mean]).collect() }
     }
 }
 
-fn geometric_mean(figures: impl ExactSizeIterator<Item = f64>) -> f64 {
-    let count = figures.len() as f64;
-    (figures.map(f64::ln).sum::<f64>() / count).exp()
-}
-
-/// Formats the columns as a Markdown table.
 pub(super) fn table(columns: &[Column]) -> String {
-    let titles = once("Command").chain(KINDS.map(|(title, _)| title)).chain(["Geometric mean"]);
-    let mut text = String::new();
-    for (row, title) in titles.enumerate() {
-        let cells: Vec<&str> = columns.iter().map(|Column(cells)| cells[row].as_str()).collect();
-        text += &format!("| {title} | {} |\n", cells.join(" | "));
-        if row == 0 {
-            text += &format!("| --- |{}\n", " ---: |".repeat(columns.len()));
-        }
-    }
-    text
+    table::of_columns("Command", &KINDS.map(|(title, _)| title), columns)
 }
 
 #[cfg(test)]

@@ -11,6 +11,13 @@ pub(super) struct Table {
     has_older: bool,
 }
 
+/// A column of a table whose rows are variants of one case.
+pub(super) struct Column {
+    pub(super) heading: String,
+    /// A cell for each variant, and one for their geometric mean.
+    pub(super) cells: Vec<String>,
+}
+
 impl Table {
     pub(super) fn new(has_older: bool) -> Table {
         let (heading, rule) = if has_older { (" ÷ older build |", " ---: |") } else { ("", "") };
@@ -48,6 +55,23 @@ impl Table {
     pub(super) fn text(&self) -> &str {
         &self.text
     }
+}
+
+/// Formats a Markdown table whose first column has this heading and the titles of the variants.
+pub(super) fn of_columns(heading: &str, titles: &[&str], columns: &[Column]) -> String {
+    let headings: Vec<&str> = columns.iter().map(|column| column.heading.as_str()).collect();
+    let mut text = format!("| {heading} | {} |\n", headings.join(" | "));
+    text += &format!("| --- |{}\n", " ---: |".repeat(columns.len()));
+    for (row, title) in titles.iter().chain(&["Geometric mean"]).enumerate() {
+        let cells: Vec<&str> = columns.iter().map(|column| column.cells[row].as_str()).collect();
+        text += &format!("| {title} | {} |\n", cells.join(" | "));
+    }
+    text
+}
+
+pub(super) fn geometric_mean(figures: impl ExactSizeIterator<Item = f64>) -> f64 {
+    let count = figures.len() as f64;
+    (figures.map(f64::ln).sum::<f64>() / count).exp()
 }
 
 /// Formats the median and the range of the ratios of the rounds.
