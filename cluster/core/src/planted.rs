@@ -51,6 +51,8 @@ planted_bugs! {
     SweptCopyCommitted => "node/swept-copy-committed",
     /// `ZSCAN` returns members that have left only the tree by score.
     StaleMemberScanned => "node/stale-member-scanned",
+    /// A compact collection loses its first element when it becomes a tree.
+    ExpansionLosesElement => "node/expansion-loses-element",
     /// A replica ignores the changes to a chunk table while that is copied to it.
     CopyMissesChanges => "node/copy-misses-changes",
     /// A replica stores a root although it lacks some or all of its chunks.

@@ -1,4 +1,4 @@
-//! Entry points for fuzzing the decoders of log records, snapshot state and restored values.
+//! Entry points for fuzzing the decoders of log records, snapshot state and values.
 
 use bytes::Bytes;
 use evenkeel_engine::ValueType;
@@ -7,12 +7,16 @@ use evenkeel_wire::reply::Reply;
 use crate::command::OwnedInvocation;
 use crate::encoding::Reader;
 use crate::encoding::entry::{self, Context};
-use crate::evaluation::{Chunking, Seen, View};
+use crate::evaluation::{COMPACT_MARK, Chunking, Seen, View};
 use crate::state_machine::{CheckpointState, MetaRecord, StateMachine};
 
 /// What is run on a restored value of any type.
 const COMMANDS: &str = "PFCOUNT k|PFADD k a|PFMERGE k k|HGETALL k|HTTL k FIELDS 1 a|HPURGE k|XINFO STREAM k FULL|\
                         XINFO GROUPS k|XADD k * a b|GEOSEARCH k FROMLONLAT 0 0 BYRADIUS 9999 km WITHCOORD|SORT k";
+
+/// What is run on the stored bytes of a compact collection.
+const COMPACT_COMMANDS: &str = "HGETALL k|HSET k a 1|HDEL k a 1|HSCAN k 1|LPOS k a|LSET k 1 a|LTRIM k 1 -2|SMEMBERS k|\
+                                SREM k a 1|SPOP k|ZINCRBY k 1 a|ZRANGE k 0 9 BYSCORE|ZPOPMAX k 2|DUMP k";
 
 /// A keyspace in which every key has this value.
 struct OneValue(Option<(Vec<u8>, ValueType)>);
@@ -31,7 +35,7 @@ impl View for OneValue {
     }
 
     fn chunking(&self) -> Chunking {
-        Chunking { garbage: true, ..Chunking::default() }
+        Chunking { compact: true, garbage: true, ..Chunking::default() }
     }
 }
 
@@ -59,6 +63,17 @@ pub fn restore(payload: &[u8]) {
         COMMANDS
             .split('|')
             .for_each(|it| drop(value.run(&Vec::from_iter(it.split(' ').map(str::as_bytes)))));
+    }
+}
+
+/// Runs commands on `bytes` as a compact collection of each type.
+#[doc(hidden)]
+pub fn compact_collection(bytes: &[u8]) {
+    for number in 1..=4 {
+        let value = OneValue(Some((bytes.to_vec(), ValueType::from_byte(number | COMPACT_MARK))));
+        for command in COMPACT_COMMANDS.split('|') {
+            drop(value.run(&Vec::from_iter(command.split(' ').map(str::as_bytes))));
+        }
     }
 }
 

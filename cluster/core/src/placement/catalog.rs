@@ -112,6 +112,9 @@ pub const VERSION_MONITOR: u32 = 5;
 /// The first cluster version whose nodes keep their in-memory keyspaces through a planned restart.
 #[doc(hidden)]
 pub const VERSION_WARM_RESTARTS: u32 = 5;
+/// The first cluster version that stores small collections in the compact encoding.
+#[doc(hidden)]
+pub const VERSION_COMPACT: u32 = 5;
 /// The highest cluster version that this release supports.
 pub const VERSION_SUPPORTED: u32 = 5;
 

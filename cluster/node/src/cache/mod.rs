@@ -30,7 +30,7 @@ use crate::command::Invocation;
 use crate::context::{Feature, KeyspaceSettings, NodeContext, TtlSettings};
 use crate::diagnostics::observe::digest;
 use crate::evaluation::events::Event;
-use crate::evaluation::{REPLY_SIZE_MAX, hidden_keys};
+use crate::evaluation::{Chunking, REPLY_SIZE_MAX, hidden_keys};
 use crate::leases::Leases;
 use crate::long_work;
 use crate::pipeline::{Entry, Kind, PipelineOrder, Slots};
@@ -463,12 +463,15 @@ impl LocalCache {
     }
 
     fn view<'a>(&self, store: &'a Store, fetched: &'a FetchedValues) -> CacheView<'a> {
-        CacheView {
-            store,
-            fetched,
-            has_tables: self.context.supports(Feature::ChunkTables),
-            ttls: self.ttls(),
-        }
+        let tables = self.context.supports(Feature::ChunkTables);
+        let chunking = Chunking {
+            collections: tables,
+            strings: tables,
+            compact: self.context.supports(Feature::CompactCollections),
+            tables,
+            ..Chunking::default()
+        };
+        CacheView { store, fetched, chunking, ttls: self.ttls() }
     }
 
     /// Removes all keys from memory. The caller clears the disk tier.

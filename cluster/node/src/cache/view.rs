@@ -12,7 +12,7 @@ pub(super) struct CacheView<'a> {
     pub(super) store: &'a Store,
     /// Values fetched from the disk tier for keys that are not in memory.
     pub(super) fetched: &'a FetchedValues,
-    pub(super) has_tables: bool,
+    pub(super) chunking: Chunking,
     pub(super) ttls: TtlSettings,
 }
 
@@ -36,8 +36,7 @@ impl View for CacheView<'_> {
     }
 
     fn chunking(&self) -> Chunking {
-        let tables = self.has_tables;
-        Chunking { collections: tables, strings: tables, tables, ..Chunking::default() }
+        self.chunking
     }
 
     fn frequency(&self, key: &[u8]) -> Option<u8> {

@@ -1,8 +1,8 @@
 //! What a node may do only once all members understand it.
 
 use evenkeel_core::placement::catalog::{
-    VERSION_BULK_WORK, VERSION_FOLDS, VERSION_ONE_FAILURE, VERSION_RUNS, VERSION_SETTINGS,
-    VERSION_WARM_RESTARTS,
+    VERSION_BULK_WORK, VERSION_COMPACT, VERSION_FOLDS, VERSION_ONE_FAILURE, VERSION_RUNS,
+    VERSION_SETTINGS, VERSION_WARM_RESTARTS,
 };
 
 /// A feature that needs a cluster version.
@@ -18,6 +18,8 @@ pub(crate) enum Feature {
     CacheTransactions,
     /// In memory, large collections and strings have chunks.
     ChunkTables,
+    /// Small collections are stored without trees.
+    CompactCollections,
     /// A coordinator copies a large collection in steps.
     CopiesInSteps,
     /// A replica has its leader evict keys of a durable keyspace.
@@ -66,6 +68,7 @@ impl Feature {
             | Feature::SubscriptionsInParts
             | Feature::WaitQueues
             | Feature::WritesInParts => VERSION_BULK_WORK,
+            Feature::CompactCollections => VERSION_COMPACT,
             Feature::Eviction | Feature::FillTickets => VERSION_SETTINGS,
             Feature::Folds => VERSION_FOLDS,
             Feature::CacheDecisions | Feature::Receipts | Feature::ResentBatches => {

@@ -24,6 +24,9 @@ mod limits;
 mod view;
 mod write;
 
+/// The bit that marks the type of a collection in the compact encoding.
+pub(crate) const COMPACT_MARK: u8 = 0x20;
+
 /// The result of a command. The reply may be sent once the writes have taken effect.
 pub(crate) struct Done<'a> {
     pub(crate) reply: Reply,
@@ -223,9 +226,12 @@ pub(crate) enum ValueLocation<'v> {
     Disk { size: usize },
 }
 
-/// Returns a type without the marks for chunks and for the TTLs of a hash's fields.
+/// Returns a type without the marks for chunks, for the compact encoding and for the TTLs of a hash's fields.
 pub(crate) fn basic_type(value_type: ValueType) -> ValueType {
-    if value_type.has_timer() { ValueType::from_byte(1) } else { value_type.with_chunks(false) }
+    if value_type.has_timer() {
+        return ValueType::from_byte(1);
+    }
+    ValueType::from_byte(value_type.with_chunks(false).to_byte() & !COMPACT_MARK)
 }
 
 pub(crate) fn rejected<'a>(text: impl Into<Cow<'static, str>>) -> EvalError<'a> {

@@ -73,6 +73,8 @@ pub trait View {
 pub struct Chunking {
     pub(crate) collections: bool,
     pub(crate) strings: bool,
+    /// A small collection is stored without trees.
+    pub(crate) compact: bool,
     /// A write may leave unused chunks and stale members to the sweeper.
     pub(crate) garbage: bool,
     /// The view answers a `hidden_keys::CopyRequest`.

@@ -26,6 +26,7 @@ use crate::context::{DEFAULT_ID, Shards, StoreId};
 use crate::placement::shard_voters;
 use crate::recovery::KeyspaceStores;
 use crate::recovery::replay::{RecoveredGroup, Recovery};
+use crate::snapshot::append_to_parts;
 use crate::state_machine::is_expired;
 use crate::storage;
 
@@ -309,11 +310,11 @@ impl Export {
                     (Some(&(Operation::Put { key, value, .. }, value_type)), None)
                         if key == wanted =>
                     {
-                        append(
+                        append_to_parts(
                             &mut parts,
                             shard,
                             &Entry { key, value, expires_at_ms: *expires_at_ms },
-                            value_type.to_byte(),
+                            value_type,
                         );
                     }
                     (Some(&(Operation::Put { key, value, .. }, _)), Some(entry))
@@ -349,13 +350,6 @@ impl ShardReport {
             self.unreadable_keys.push(key.clone());
         }
     }
-}
-
-fn append(parts: &mut Vec<PartBuilder>, shard: u32, entry: &Entry<'_>, value_type: u8) {
-    let last = parts.pop_if(|part| part.has_space(entry.key.len(), entry.value.len()));
-    let mut part = last.unwrap_or_else(|| PartBuilder::new(shard));
-    part.push_typed(entry, value_type);
-    parts.push(part);
 }
 
 fn new_store(shard_count: u32) -> Store {

@@ -23,7 +23,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use evenkeel_core::consensus::LogIndex;
-use evenkeel_engine::{Pin, limits};
+use evenkeel_engine::{Pin, ValueType, limits};
 use evenkeel_runtime as runtime;
 use evenkeel_runtime::memory::scaled;
 use evenkeel_wire::backup::{BODY_SIZE_MAX, ENTRY_OVERHEAD, Entry, PART_SIZE, PartBuilder};
@@ -39,6 +39,7 @@ use crate::replication::{Attempt, Groups, Leader, ValueFetcher};
 use crate::state_machine::{Moment, SnapshotView, TimeMapping, ViewEntry, is_expired};
 use crate::storage::{Quota, Storage};
 use crate::task::{Task, Unserved};
+use crate::types::collection::without_compact;
 
 /// Maximum number of sets of snapshots that are open on one node.
 const BACKUP_COUNT_MAX: usize = 4;
@@ -106,6 +107,8 @@ struct Backup {
 struct PartState {
     built_count: u64,
     last: Option<Reply>,
+    /// The entries that were read from the view, but are in no reply yet.
+    unsent: Vec<PartBuilder>,
     /// Requests that wait for the next part. It is being built if there are any.
     waiting: Vec<oneshot::Sender<Reply>>,
 }
@@ -322,8 +325,8 @@ impl Backups {
 
     /// Reads the next non-empty part from the view. Returns a null reply after the last part.
     async fn next_part(&self, backup: &Backup) -> Result<Reply, RequestError> {
-        let mut part = PartBuilder::new(backup.shard());
-        while part.count() == 0 {
+        let mut parts = std::mem::take(&mut backup.parts.borrow_mut().unsent);
+        while parts.is_empty() {
             let Some(entries) =
                 self.fetcher.next_view_keys(backup.group, &backup.view, PART_SIZE).await
             else {
@@ -337,10 +340,8 @@ impl Backups {
             let take = |entry: &ViewEntry, value: &[u8]| {
                 if !is_expired(entry.expires_at_ms, backup.taken_ms) {
                     let expires_at_ms = backup.time_mapping.to_wall(entry.expires_at_ms);
-                    part.push_typed(
-                        &Entry { key: &entry.key, value, expires_at_ms },
-                        entry.value_type.to_byte(),
-                    );
+                    let saved = Entry { key: &entry.key, value, expires_at_ms };
+                    append_to_parts(&mut parts, backup.shard(), &saved, entry.value_type);
                 }
             };
             if let Err(key) = self.fetcher.read_view_values(backup.group, entries, take).await {
@@ -358,8 +359,27 @@ impl Backups {
             }
             runtime::yield_now().await;
         }
+        let part = parts.remove(0);
+        backup.parts.borrow_mut().unsent = parts;
         Ok(Reply::Bulk(part.finish()))
     }
+}
+
+/// Adds an entry to the last of a backup's parts, or to a new one. A compact collection is saved as trees, so that
+/// the tools of earlier releases can restore it.
+pub(crate) fn append_to_parts(
+    parts: &mut Vec<PartBuilder>,
+    shard: u32,
+    entry: &Entry<'_>,
+    value_type: ValueType,
+) {
+    let trees = without_compact(entry.value, value_type);
+    let (value, value_type) =
+        trees.as_ref().map_or((entry.value, value_type), |(value, of_trees)| (value, *of_trees));
+    let last = parts.pop_if(|part| part.has_space(entry.key.len(), value.len()));
+    let mut part = last.unwrap_or_else(|| PartBuilder::new(shard));
+    part.push_typed(&Entry { value, ..*entry }, value_type.to_byte());
+    parts.push(part);
 }
 
 /// Returns the `NOSNAPSHOT` error, which tells the client to restart the shard's backup.

@@ -10,7 +10,7 @@
 //! Senders read the keys through a `SnapshotView` while writes continue, and pin the log so that
 //! compaction does not release the values that the view refers to.
 
-pub(crate) use self::backup::{Backups, new_set, set_of, snapshot_gone};
+pub(crate) use self::backup::{Backups, append_to_parts, new_set, set_of, snapshot_gone};
 pub(crate) use self::catch_up::CatchUp;
 pub(crate) use self::receive::SnapshotReceiver;
 pub(crate) use self::send::SnapshotSender;

@@ -1,6 +1,7 @@
 //! How hashes, lists, sets, sorted sets and streams are stored. See docs/internals/collections.md.
 //!
-//! The key's own value is the *root*. If the keyspace has no chunks, it contains all nodes.
+//! The key's own value is the *root*. A small collection has the encoding in `compact`. Any other one consists of
+//! trees, and if the keyspace has no chunks, the root contains all their nodes.
 //!
 //! ```text
 //! root:  only with chunks: the id (8), the next chunk number (varint)
@@ -20,17 +21,23 @@ use self::chunks::Chunks;
 pub(crate) use self::chunks::{
     ELEMENT_SIZE_MAX, READ_AHEAD_ROUND_MIN, READ_AHEAD_TOTAL_MAX, put_marker,
 };
+use self::compact::Compact;
+pub(crate) use self::conversion::without_compact;
 pub(crate) use self::elements::Element;
 pub(crate) use self::leaf::Edit;
 pub(crate) use self::pack::pack;
 use self::tree::Tree;
 use self::tree_node::{put_number, take_number};
 use crate::evaluation::events::Events;
-use crate::evaluation::{EvalError, Evaluation, Update, VALUE_FRAMING_SIZE, basic_type, rejected};
+use crate::evaluation::{
+    COMPACT_MARK, EvalError, Evaluation, Update, VALUE_FRAMING_SIZE, basic_type, rejected,
+};
 
 mod branch;
 mod chunks;
+mod compact;
 pub(crate) mod consumer_groups;
+mod conversion;
 mod copy;
 mod elements;
 mod field_ttls;
@@ -63,6 +70,8 @@ pub(crate) struct Collection<'v, 'a> {
     pub(crate) kind: Kind,
     pub(crate) expires_at_ms: u64,
     chunks: Chunks<'v, 'a>,
+    /// While this is present, the trees are empty.
+    compact: Option<Compact<'v>>,
     /// By position, by score, by id, or by the hash of the name.
     ordered: Tree<'v>,
     /// The scores of a sorted set, by the hash of the member, the consumer groups of a stream, or
@@ -78,6 +87,8 @@ pub(crate) struct Collection<'v, 'a> {
     is_changed: bool,
     /// The stored root contains nodes below its top nodes.
     is_packed: bool,
+    /// The trees were built for this command only, from elements within the limits of `compact`.
+    may_shrink: bool,
 }
 
 impl Kind {
@@ -118,7 +129,9 @@ impl<'v, 'a> Evaluation<'v, 'a> {
         if let Some(found) = self.lookup_as(key, kind.value_type())? {
             (collection.expires_at_ms, collection.key_exists) = (found.expires_at_ms, true);
             collection.decode(found.load(key)?, found.value_type).ok_or_else(damaged)?;
-            if found.value_type.has_timer() {
+            if let Some(compact) = &collection.compact {
+                collection.charge(compact.size())?;
+            } else if found.value_type.has_timer() {
                 collection.now_ms = self.field_time_ms(key);
             }
             if collection.has_expired_fields() {
@@ -178,10 +191,12 @@ impl<'v, 'a> Evaluation<'v, 'a> {
     }
 
     fn empty(&mut self, key: &'a [u8], kind: Kind) -> Collection<'v, 'a> {
+        let chunks = self.chunks_of(key);
         Collection {
             kind,
             expires_at_ms: self.default_expiry(key),
-            chunks: self.chunks_of(key),
+            compact: (chunks.allows_compact() && kind != Kind::Stream).then(|| Compact::new(kind)),
+            chunks,
             ordered: Tree::default(),
             members: Tree::default(),
             state: stream::State::default(),
@@ -192,6 +207,7 @@ impl<'v, 'a> Evaluation<'v, 'a> {
             key_exists: false,
             is_changed: false,
             is_packed: false,
+            may_shrink: false,
         }
     }
 }
@@ -202,6 +218,11 @@ impl<'v> Collection<'v, '_> {
     }
 
     fn decode(&mut self, mut root: &'v [u8], value_type: ValueType) -> Option<()> {
+        if is_compact(value_type) {
+            self.compact = Some(Compact::decode(self.kind, root)?);
+            return Some(());
+        }
+        self.compact = None;
         let has_chunks = value_type.has_chunks();
         if has_chunks {
             self.chunks.decode_head(&mut root)?;
@@ -225,6 +246,10 @@ impl<'v> Collection<'v, '_> {
     }
 
     fn encode(&mut self, stores_chunks: bool) -> Result<(Vec<u8>, ValueType)> {
+        if let Some(compact) = self.take_compact()? {
+            let value_type = ValueType::from_byte(self.kind as u8 | COMPACT_MARK);
+            return Ok((compact.into_bytes(), value_type));
+        }
         if self.is_packed && self.chunks.are_in_table() {
             // Otherwise the nodes that never change would be copied with each change of their parent.
             self.ordered.detach(&mut self.chunks)?;
@@ -255,6 +280,10 @@ impl<'v> Collection<'v, '_> {
         }
         Ok((root, value_type.with_chunks(id.is_some())))
     }
+}
+
+fn is_compact(value_type: ValueType) -> bool {
+    value_type.to_byte() & COMPACT_MARK != 0
 }
 
 fn tree_count(value_type: ValueType) -> u8 {

@@ -103,7 +103,11 @@ impl<'a, 'c> LockingAttempt<'a, 'c> {
         running: &'a Rc<Running>,
         progress: &'a mut Progress<'c>,
     ) -> Self {
-        let read_set = ReadSet::in_memory(keyspace.cache().ttls(), keyspace.shard_count());
+        let read_set = ReadSet::in_memory(
+            &coordinator.host.context,
+            keyspace.cache().ttls(),
+            keyspace.shard_count(),
+        );
         LockingAttempt {
             coordinator,
             keyspace,

@@ -3,10 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use evenkeel_engine::ValueType;
 use evenkeel_wire::backup::{Entry, PartBuilder};
 
 use super::{KeyPointer, NAMED_KEY_COUNT_MAX, ShardReport};
 use crate::encoding::transaction::{KeyWrite, TransactionId};
+use crate::snapshot::append_to_parts;
 use crate::state_machine::{Transactions, is_expired};
 
 /// What the shards that have been exported have decided. A primary shard precedes the others that write.
@@ -49,11 +51,11 @@ impl Decisions {
             if let Some(value) =
                 value.as_ref().filter(|_| !is_expired(expires_at_ms, report.time_ms))
             {
-                super::append(
+                append_to_parts(
                     &mut parts,
                     shard,
                     &Entry { key, value, expires_at_ms },
-                    value_type as u8,
+                    ValueType::from_byte(value_type as u8),
                 );
             }
         }

@@ -43,6 +43,7 @@ impl ReadSet {
             chunking: Chunking {
                 collections: !shards.are_ranges(),
                 strings: context.chunks_strings(keyspace),
+                compact: context.supports(Feature::CompactCollections),
                 garbage: context.supports(Feature::GarbageCollection),
                 copies: context.supports(Feature::CopiesInSteps),
                 ..Chunking::default()
@@ -52,10 +53,11 @@ impl ReadSet {
     }
 
     /// For a primary-replica keyspace.
-    pub(crate) fn in_memory(ttls: TtlSettings, shard_count: u16) -> ReadSet {
+    pub(crate) fn in_memory(context: &NodeContext, ttls: TtlSettings, shard_count: u16) -> ReadSet {
         let chunking = Chunking {
             collections: true,
             strings: true,
+            compact: context.supports(Feature::CompactCollections),
             tables: true,
             shard_count,
             ..Chunking::default()

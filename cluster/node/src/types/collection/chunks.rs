@@ -131,6 +131,10 @@ impl<'v, 'a> Chunks<'v, 'a> {
         self.chunking.collections
     }
 
+    pub(super) fn allows_compact(&self) -> bool {
+        self.chunking.compact
+    }
+
     /// See `Chunking::allows_long_work`.
     pub(super) fn is_at_version_4(&self) -> bool {
         self.chunking.allows_long_work()

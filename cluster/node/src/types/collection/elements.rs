@@ -20,6 +20,7 @@ use evenkeel_wire::number::parse_integer;
 use smallvec::SmallVec;
 
 use super::chunks::{Chunks, ELEMENT_SIZE_MAX};
+use super::compact::{self, Compact};
 use super::field_ttls::split_expiry;
 use super::leaf::{Edit, Key, take_item};
 use super::tree::Tree;
@@ -38,6 +39,9 @@ pub(super) const REBUILD_LEN_MIN: usize = 1024;
 
 /// From this many new elements on, their size is checked before they are sorted.
 const CHECKED_COUNT_MIN: usize = 16 * 1024;
+
+/// A compact collection is expanded for a command that would otherwise compare more pairs of names.
+const COMPARISONS_MAX: usize = 8 * 1024;
 
 /// As `Key::index`, these tell a member's two places in the order of scores apart.
 pub(super) const OLD: u32 = 0;
@@ -67,7 +71,7 @@ impl Element {
 
 impl<'v, 'a> Collection<'v, 'a> {
     pub(crate) fn len(&self) -> usize {
-        self.ordered.len()
+        self.compact.as_ref().map_or(self.ordered.len(), Compact::len)
     }
 
     /// Like `len`, but it also counts the items of consumer groups.
@@ -86,7 +90,7 @@ impl<'v, 'a> Collection<'v, 'a> {
 
     /// Returns a bound on the size of each element, in bytes.
     pub(crate) fn element_size_max(&self) -> usize {
-        self.element_size_max
+        self.compact.as_ref().map_or(self.element_size_max, Compact::element_size_max)
     }
 
     /// Returns whether a command that can stop early should do so.
@@ -100,6 +104,10 @@ impl<'v, 'a> Collection<'v, 'a> {
     }
 
     pub(crate) fn read(&mut self, ranks: Range<usize>) -> Result<Vec<Element>> {
+        if let Some(compact) = &self.compact {
+            self.charge(ranks.len() * ELEMENT_OVERHEAD)?;
+            return compact.read(ranks);
+        }
         let kind = self.kind;
         read(&mut self.ordered, &mut self.chunks, ranks, |key, value| match kind {
             Kind::List => Some((value, &[], 0.0)),
@@ -151,6 +159,7 @@ impl<'v, 'a> Collection<'v, 'a> {
 
     /// Like `scan`, but with stale members.
     pub(super) fn scan_stored(&mut self, cursor: u64, count: usize) -> Result<(Vec<Element>, u64)> {
+        self.expand()?;
         let kind = self.kind;
         let (tree, chunks) = self.by_name();
         let len = tree.len();
@@ -175,6 +184,9 @@ impl<'v, 'a> Collection<'v, 'a> {
 
     /// Returns the ranks at which a list has an element.
     pub(crate) fn positions(&mut self, ranks: Range<usize>, element: &[u8]) -> Result<Vec<usize>> {
+        if let Some(compact) = &self.compact {
+            return compact.positions(ranks, element);
+        }
         let (mut found, mut next) = (Vec::new(), ranks.clone());
         self.ordered.visit(&mut self.chunks, ranks, &mut |mut items, count| {
             for rank in next.by_ref().take(count) {
@@ -199,8 +211,12 @@ impl<'v, 'a> Collection<'v, 'a> {
     /// Like `get`, but also finds a stale member.
     pub(super) fn get_stored(&mut self, name: &[u8]) -> Result<Option<(&[u8], f64)>> {
         let kind = self.kind;
-        let (tree, chunks) = self.by_name();
-        tree.find(chunks, name_key(name, 0))?
+        if let Some(compact) = &mut self.compact {
+            self.chunks.charge(compact.len())?;
+            return compact.get(name);
+        }
+        let tree = if kind == Kind::SortedSet { &mut self.members } else { &mut self.ordered };
+        tree.find(&self.chunks, name_key(name, 0))?
             .1
             .map(|it| decode_value(kind, it).ok_or_else(damaged))
             .transpose()
@@ -212,15 +228,28 @@ impl<'v, 'a> Collection<'v, 'a> {
 
     /// Returns how many members of a sorted set precede this score and name.
     pub(crate) fn rank(&mut self, score: f64, name: &[u8]) -> Result<usize> {
+        if let Some(compact) = &self.compact {
+            return compact.rank(score, name);
+        }
         Ok(self.ordered.find(&self.chunks, score_key(score, name, 0))?.0)
     }
 
     /// Inserts elements into a list.
     pub(crate) fn insert<'e>(
         &mut self,
-        rank: usize,
+        mut rank: usize,
         elements: impl IntoIterator<Item = &'e [u8]>,
     ) -> Result<()> {
+        let mut elements = elements.into_iter();
+        while let Some(compact) = &mut self.compact {
+            let Some(element) = elements.next() else { return Ok(()) };
+            Collection::check_element_size(element.len()).map_err(rejected)?;
+            compact.insert(rank, element)?;
+            (rank, self.is_changed) = (rank + 1, true);
+            if compact.is_too_large() {
+                self.expand()?;
+            }
+        }
         let (mut items, mut count) = (Vec::with_capacity(64), 0);
         for element in elements {
             self.admit(element.len())?;
@@ -238,8 +267,20 @@ impl<'v, 'a> Collection<'v, 'a> {
         names: impl IntoIterator<Item = &'e [u8]>,
         mut decide: impl FnMut(usize, Option<f64>) -> Result<Edit<(&'e [u8], f64)>>,
     ) -> Result<()> {
-        let mut keys =
-            Keys::from_iter(names.into_iter().zip(0..).map(|(name, at)| name_key(name, at)));
+        let mut names = names.into_iter().zip(0..);
+        if COMPARISONS_MAX < names.size_hint().0.saturating_mul(self.len()) {
+            self.expand()?;
+        }
+        while let Some(compact) = &mut self.compact {
+            let Some((name, index)) = names.next() else { return Ok(()) };
+            let size = compact.edit(name, |score| decide(index as usize, score))?;
+            let is_outgrown = compact.is_too_large() || compact::LEN_MAX <= index as usize;
+            size.map_or(Ok(()), |size| self.admit(size))?;
+            if is_outgrown {
+                self.expand()?;
+            }
+        }
+        let mut keys = Keys::from_iter(names.map(|(name, at)| name_key(name, at)));
         keys.sort_unstable();
         self.remove_stale(keys.iter().map(|key| key.tail))?;
         let (kind, first_serial) = (self.kind, self.added_count.wrapping_add(1));
@@ -371,6 +412,8 @@ impl<'v, 'a> Collection<'v, 'a> {
             && kept_count * (self.element_size_max + ELEMENT_OVERHEAD) <= ELEMENT_SIZE_MAX;
         if ranks.is_empty() {
             return Ok(());
+        } else if let Some(compact) = &mut self.compact {
+            return compact.remove(ranks);
         } else if kept_count == 0 || keeps_few {
             let kept = each(
                 [0..ranks.start, ranks.end..self.len()].into_iter().filter(|it| !it.is_empty()),
@@ -394,7 +437,8 @@ impl<'v, 'a> Collection<'v, 'a> {
 
     /// The chunks are deleted in the background, so later elements need another id.
     pub(super) fn clear(&mut self) {
-        (self.ordered, self.members, self.chunks.id, self.earliest_ms) = Default::default();
+        (self.compact, self.ordered, self.members) = Default::default();
+        (self.chunks.id, self.earliest_ms) = Default::default();
     }
 
     pub(crate) fn check_element_size(size: usize) -> std::result::Result<(), String> {

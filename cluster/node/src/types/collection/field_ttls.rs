@@ -32,6 +32,9 @@ impl Collection<'_, '_> {
 
     /// Returns a field's expiry time or 0, or `None` if it is absent or has expired.
     pub(crate) fn field_expiry(&mut self, name: &[u8]) -> Result<Option<u64>> {
+        if let Some(compact) = &mut self.compact {
+            return Ok(compact.get(name)?.map(|_| 0));
+        }
         let (_, stored) = self.ordered.find(&self.chunks, name_key(name, 0))?;
         let at_ms =
             stored.map(|it| split_expiry(it).ok_or_else(damaged)).transpose()?.map(|it| it.0);
@@ -61,6 +64,7 @@ impl Collection<'_, '_> {
         names: impl IntoIterator<Item = &'e [u8]>,
         mut decide: impl FnMut(usize, u64) -> Edit<u64>,
     ) -> Result<()> {
+        self.expand()?;
         let mut keys =
             Keys::from_iter(names.into_iter().zip(0..).map(|(name, at)| name_key(name, at)));
         keys.sort_unstable();

@@ -13,12 +13,15 @@ use crate::command::{Invocation, scan};
 use crate::diagnostics::observe::digest;
 use crate::evaluation::{Chunking, Seen, View, hidden_keys};
 
+mod compact;
+
 /// Keys whose values are all on disk when a command starts.
 #[derive(Default, Clone)]
 struct Keys {
     values: BTreeMap<Vec<u8>, (Vec<u8>, ValueType, u64)>,
     is_packed: bool,
     leaves_garbage: bool,
+    allows_compact: bool,
     loaded: BTreeSet<Vec<u8>>,
     accessed: RefCell<BTreeSet<Vec<u8>>>,
     /// The evaluations and the written bytes of the last command.
@@ -54,6 +57,7 @@ impl View for Keys {
         Chunking {
             collections: is_on,
             strings: is_on,
+            compact: self.allows_compact,
             garbage: self.leaves_garbage,
             ..Chunking::default()
         }

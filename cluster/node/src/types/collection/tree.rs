@@ -9,7 +9,7 @@ use std::ops::Range;
 use super::branch::Branch;
 use super::chunks::Chunks;
 use super::leaf::{self, Edit, Editor, Key, LEAF_SIZE_MAX, size_of_items, take_item};
-use super::tree_node::{Subtree, TreeNode};
+use super::tree_node::{Stored, Subtree, TreeNode};
 use super::{Result, damaged};
 use crate::evaluation::EvalError;
 
@@ -66,6 +66,16 @@ impl<'v> Tree<'v> {
 
     pub(super) fn has_branches(&self) -> bool {
         self.height != 0
+    }
+
+    /// Returns whether the tree is one leaf of the usual size that is in no chunk.
+    pub(super) fn is_small_leaf(&self) -> bool {
+        let size = match (self.top.stored, &self.top.node) {
+            (Some(Stored::Inline(bytes)), _) => bytes.len(),
+            (None, Some(TreeNode::Leaf(bytes))) => bytes.len(),
+            _ => return false,
+        };
+        self.height == 0 && size < LEAF_SIZE_MAX
     }
 
     pub(super) fn len(&self) -> usize {
