@@ -152,6 +152,13 @@ pub trait Disk {
     fn available_bytes(&self) -> Option<u64> {
         None
     }
+
+    /// Returns whether the first write to a block of a new segment takes longer than later ones, because the file
+    /// system must record that the block is no longer blank.
+    #[doc(hidden)]
+    fn has_slow_first_writes(&self) -> bool {
+        false
+    }
 }
 
 /// The choice of production disk backend.

@@ -82,6 +82,8 @@ struct WriteStream {
     write_buffer: WriteBuffer,
     group: Option<Group>,
     durable: u64,
+    /// The segment and the offset up to which a commit has written zeros after its chunk.
+    padded_until: (u32, u64),
 }
 
 /// A group of chunks that is being written and flushed.
@@ -214,8 +216,8 @@ impl Engine {
             previous_generation: 0,
             segments,
             keyring,
-            log: WriteStream { write_buffer, group: None, durable },
-            cold: WriteStream { write_buffer: cold, group: None, durable: 0 },
+            log: WriteStream { write_buffer, group: None, durable, padded_until: (0, 0) },
+            cold: WriteStream { write_buffer: cold, group: None, durable: 0, padded_until: (0, 0) },
             groups: 0,
             reads: Reads::default(),
             scans: Scans::default(),
@@ -359,6 +361,9 @@ impl Engine {
                 Some((span, incarnation)) => {
                     let key = self.keyring.key(segment, Some(incarnation)).cloned();
                     self.reads.add(ticket, (target, span), incarnation, key);
+                    if self.reads.has_batch() && !self.failed {
+                        self.submit_reads();
+                    }
                 }
                 None => {
                     let error = target.damaged("the location is outside the log".to_owned());
@@ -461,8 +466,7 @@ impl Engine {
         self.purposes.push((ticket, purpose));
     }
 
-    /// Submits I/O in priority order: foreground reads, commits, background work.
-    fn start_work(&mut self) {
+    fn submit_reads(&mut self) {
         while let Some((read, operation)) = self.reads.next() {
             let size = read.span.size as usize;
             let ticket = self.disk_io.submit(operation);
@@ -470,6 +474,11 @@ impl Engine {
             self.scans.count_overtaking_read(size);
             self.status.device_reads += 1;
         }
+    }
+
+    /// Submits I/O in priority order: foreground reads, commits, background work.
+    fn start_work(&mut self) {
+        self.submit_reads();
         for kind in [StreamKind::Main, StreamKind::Cold] {
             if let Some(segment) = self.stream(kind).write_buffer.ready() {
                 self.start_group(kind, segment);

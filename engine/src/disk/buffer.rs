@@ -45,6 +45,14 @@ impl Buffer {
         front
     }
 
+    /// Returns a copy that is extended to `size` bytes with zeros.
+    pub(crate) fn padded(&self, size: usize) -> Buffer {
+        assert!(self.size <= size, "padding does not shorten a buffer");
+        let (mut padded, used) = (Buffer::zeroed(size), self.zeros_from());
+        padded.front(used).copy_from_slice(&self[..used]);
+        padded
+    }
+
     /// Returns an offset from which all bytes are zero. The zeros may start earlier.
     pub fn zeros_from(&self) -> usize {
         self.touched.min(self.size)

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! SUPER, segment-00000001.log, …   areas
-//! segment-00000002.log.creating    a file being zero-filled; removed at the next open
+//! segment-00000002.log.creating    a file being allocated; removed at the next open
 //! ```
 //!
 //! Other files are ignored. The lock is held on the directory itself, so there is no lock file that
@@ -170,14 +170,14 @@ impl Directory {
         Ok(file)
     }
 
-    /// Creates an area. Blocks until `size` zero bytes are written and flushed.
+    /// Creates an area. Blocks until its `size` zero bytes are allocated and durable.
     pub(super) fn create(&self, area: Area, size: u64) -> io::Result<()> {
         let path = self.path.join(AreaName(area).to_string());
         if path.try_exists()? {
             return Err(io::Error::new(io::ErrorKind::AlreadyExists, "the file already exists"));
         }
         let incomplete = self.path.join(format!("{}{CREATING}", AreaName(area)));
-        let created = fill(&incomplete, size).and_then(|()| fs::rename(&incomplete, &path));
+        let created = allocate(&incomplete, size).and_then(|()| fs::rename(&incomplete, &path));
         if let Err(error) = created {
             // Report the first error. If the file remains, the next open removes it.
             let _ignored = fs::remove_file(&incomplete);
@@ -255,12 +255,18 @@ fn create_directory(path: &Path) -> io::Result<()> {
     Ok(())
 }
 
-fn fill(path: &Path, size: u64) -> io::Result<()> {
+/// The file system marks reserved blocks as blank, so zeros are written only where it cannot reserve any.
+fn allocate(path: &Path, size: u64) -> io::Result<()> {
     let file =
         open_file(path, OpenOptions::new().read(true).write(true).create(true).truncate(true))?;
     disable_copy_on_write(&file);
-    // Fail early if space is short, so that the attempt does not fill the disk for its other users.
-    reserve_space(&file, size)?;
+    if !reserve_space(&file, size)? {
+        fill_with_zeros(&file, size)?;
+    }
+    file.sync_all()
+}
+
+fn fill_with_zeros(file: &File, size: u64) -> io::Result<()> {
     let zeros = Buffer::zeroed(ZEROS_SIZE);
     let mut offset = 0;
     while offset < size {
@@ -269,7 +275,7 @@ fn fill(path: &Path, size: u64) -> io::Result<()> {
         file.sync_data()?;
         offset += piece;
     }
-    file.sync_all()
+    Ok(())
 }
 
 /// Makes btrfs overwrite the file in place; the flag takes effect only on an empty file. With
@@ -285,21 +291,21 @@ fn disable_copy_on_write(file: &File) {
 #[cfg(not(target_os = "linux"))]
 fn disable_copy_on_write(_: &File) {}
 
-/// Reserves `size` bytes. Fails if the file system reports that it lacks the space; not every file
-/// system can.
+/// Extends the file to `size` reserved bytes. Returns `false` if the file system cannot do that, and fails if it lacks
+/// the space.
 #[cfg(target_os = "linux")]
-fn reserve_space(file: &File, size: u64) -> io::Result<()> {
+fn reserve_space(file: &File, size: u64) -> io::Result<bool> {
     use rustix::fs::{FallocateFlags, fallocate};
     use rustix::io::Errno;
-    match fallocate(file, FallocateFlags::KEEP_SIZE, 0, size) {
+    match fallocate(file, FallocateFlags::empty(), 0, size) {
         Err(error @ (Errno::NOSPC | Errno::DQUOT)) => Err(error.into()),
-        Ok(()) | Err(_) => Ok(()),
+        result => Ok(result.is_ok()),
     }
 }
 
 #[cfg(not(target_os = "linux"))]
-fn reserve_space(_: &File, _: u64) -> io::Result<()> {
-    Ok(())
+fn reserve_space(_: &File, _: u64) -> io::Result<bool> {
+    Ok(false)
 }
 
 #[cfg(target_os = "linux")]

@@ -70,6 +70,10 @@ impl Disk for PoolDisk {
         self.directory.available_bytes()
     }
 
+    fn has_slow_first_writes(&self) -> bool {
+        true
+    }
+
     fn submit(&mut self, ticket: Ticket, operation: Operation) {
         let Queues { reads, writes, files, .. } =
             self.queues.as_ref().expect("the queues exist until drop");

@@ -148,6 +148,10 @@ impl Disk for UringDisk {
         self.directory.available_bytes()
     }
 
+    fn has_slow_first_writes(&self) -> bool {
+        true
+    }
+
     fn submit(&mut self, ticket: Ticket, operation: Operation) {
         let is_read = matches!(operation, Operation::Read { .. });
         self.dispatch(ticket, operation, if is_read { Class::Read } else { Class::Commit });

@@ -3,8 +3,14 @@
 
 use super::{Engine, Event, Group, Purpose, StreamKind};
 use crate::bugs::{Bug, planted};
-use crate::disk::{Area, BLOCK_SIZE, Operation};
+use crate::disk::{Area, BLOCK_SIZE, Buffer, Operation};
 use crate::record::Sequence;
+
+/// A commit of up to this many bytes in a new segment may be padded. For a larger one, the file system's work is small
+/// next to that of writing its blocks twice.
+const PADDED_COMMIT_SIZE_MAX: usize = 16 * 1024;
+/// The size of a commit with its padding, in bytes.
+const PADDED_SIZE: u64 = 256 * 1024;
 
 /// Returns whether a planted bug needs a group's writes and flush to be separate operations.
 fn bug_needs_separate_flush() -> bool {
@@ -49,7 +55,10 @@ impl Engine {
                 *bytes += buffer.len() as u64;
             }
             match write {
-                Operation::Write { area, offset, buffer } if one_step => {
+                Operation::Write { area, offset, mut buffer } if one_step => {
+                    if kind == StreamKind::Main && !recycled {
+                        buffer = self.pad(buffer, (segment, offset), end_max);
+                    }
                     let commit = Operation::Commit { area, offset, buffer };
                     self.submit(commit, Purpose::Commit { kind, segment });
                 }
@@ -57,6 +66,23 @@ impl Engine {
             }
         }
         self.writes = writes;
+    }
+
+    /// Extends a small commit with zeros, so that the following ones need no change to the file system's metadata.
+    /// Those blocks read as zeros anyway, and no other write to the segment is in flight.
+    fn pad(&mut self, chunk: Buffer, (segment, offset): (u32, u64), end_max: u64) -> Buffer {
+        let chunk_end = offset + chunk.len() as u64;
+        let end = (offset + PADDED_SIZE).min(self.segments.size(segment)).min(end_max);
+        let end = end - end % BLOCK_SIZE as u64;
+        if PADDED_COMMIT_SIZE_MAX < chunk.len()
+            || (segment, chunk_end) <= self.log.padded_until
+            || end <= chunk_end
+            || !self.disk_io.disk.has_slow_first_writes()
+        {
+            return chunk;
+        }
+        self.log.padded_until = (segment, end);
+        chunk.padded((end - offset) as usize)
     }
 
     pub(super) fn on_written(&mut self, kind: StreamKind, number: u64, segment: u32) {

@@ -326,15 +326,23 @@ impl State {
     }
 
     /// Asserts that this write does not replace different bytes written by the same incarnation,
-    /// whatever the outcome of the earlier write.
-    fn check_overwrite(&mut self, area: Area, offset: u64, bytes: &[u8], data: &[Block]) {
+    /// whatever the outcome of the earlier write. The blocks of zeros that pad a commit may be written again.
+    fn check_overwrite(&mut self, area: Area, offset: u64, bytes: &Buffer, data: &[Block]) {
         if area == Area::Super || self.allows_overwrite {
             return;
         }
         let Some(author) = bytes[INCARNATION_AT..].first_chunk() else { return };
         let author = u64::from_le_bytes(*author);
         let written = self.written.entry(area).or_default();
-        for (block, contents) in (offset / BLOCK_SIZE as u64..).zip(data) {
+        let (first, used_count) =
+            (offset / BLOCK_SIZE as u64, bytes.zeros_from().div_ceil(BLOCK_SIZE).max(1));
+        for block in (first..).take(data.len()).skip(used_count) {
+            assert!(
+                written.get(block).is_none_or(|before| before.0 != author),
+                "incarnation {author} pads over block {block} of {area:?}"
+            );
+        }
+        for (block, contents) in (first..).zip(data).take(used_count) {
             let now = (author, contents.digest());
             let before = written.insert(block, now).filter(|before| before.0 == author);
             assert!(
@@ -556,6 +564,11 @@ impl Disk for SimDisk {
         state.completes_at_once = false;
         state.waker.clone_from(context.waker());
         if completions.len() > before { Poll::Ready(()) } else { Poll::Pending }
+    }
+
+    /// Only at some starts of a node, because padding makes a run slower.
+    fn has_slow_first_writes(&self) -> bool {
+        self.incarnation % 4 == 2
     }
 
     fn name(&self) -> &'static str {
