@@ -12,6 +12,7 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 
 pub(crate) use self::drive::drive;
+use self::routing::Routed;
 pub(crate) use self::setup::Setup;
 use crate::console::say;
 use crate::cpu;
@@ -24,6 +25,7 @@ use crate::{clock, grpc, report};
 
 mod connection;
 mod drive;
+mod routing;
 mod setup;
 mod socket;
 
@@ -51,6 +53,10 @@ pub(crate) trait Source {
     fn encode(&self, operation: Operation, output: &mut Vec<u8>);
     /// Receives an outcome. Calls for one connection are in request order.
     fn answered(&mut self, connection: usize, operation: Operation, outcome: Outcome);
+    /// Returns whether the requests are random and never end, so that some may be left out.
+    fn is_endless(&self) -> bool {
+        false
+    }
 }
 
 /// Concurrency, rate and duration of a load.
@@ -150,6 +156,8 @@ pub(crate) struct Place {
     pub processes: Vec<u32>,
     pub protocol: Protocol,
     pub security: Security,
+    /// Each key goes to the node that leads its hash slot.
+    pub is_routed: bool,
 }
 
 /// The measurement interval, in `clock::now_ns` time.
@@ -180,6 +188,7 @@ pub(crate) fn run(arguments: &LoadArguments) -> Result<(), BenchError> {
         processes: arguments.process.clone(),
         protocol: arguments.protocol,
         security: Security { names: named.collect(), ..arguments.security.load()? },
+        is_routed: false,
     };
     if arguments.fill {
         fill(&place, &arguments.workload)?;
@@ -220,7 +229,12 @@ fn run_share(
         return grpc::drive(place, share, workload, source);
     }
     let mut tally = Tally::new();
-    drive(place, share, &mut source, &mut tally).map(|()| tally)
+    if place.is_routed {
+        drive(place, share, &mut Routed::new(source, place)?, &mut tally)?;
+    } else {
+        drive(place, share, &mut source, &mut tally)?;
+    }
+    Ok(tally)
 }
 
 /// Sets every key once.

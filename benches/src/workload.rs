@@ -228,6 +228,10 @@ impl Source for Workload {
     }
 
     fn answered(&mut self, _connection: usize, _operation: Operation, _outcome: Outcome) {}
+
+    fn is_endless(&self) -> bool {
+        true
+    }
 }
 
 /// Writes every key once, so that later reads hit.

@@ -148,6 +148,19 @@ pub(super) const ALL: &[Case] = &[
         load: "--mix get --pipeline 16",
         ..SHARED
     },
+    Case {
+        name: "routed-set",
+        title: "Distributed cache, `SET`, pipeline 16, cluster client",
+        target: "cluster-shared+routed",
+        ..SHARED
+    },
+    Case {
+        name: "routed-get",
+        title: "Distributed cache, `GET`, pipeline 16, cluster client",
+        target: "cluster-shared+routed",
+        load: "--mix get --pipeline 16",
+        ..SHARED
+    },
 ];
 
 impl Measure {

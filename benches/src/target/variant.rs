@@ -24,11 +24,12 @@ pub(crate) struct Variant {
     pub tls: bool,
     pub auth: bool,
     pub threads: bool,
+    pub routed: bool,
 }
 
 impl From<Kind> for Variant {
     fn from(kind: Kind) -> Variant {
-        Variant { kind, grpc: false, tls: false, auth: false, threads: false }
+        Variant { kind, grpc: false, tls: false, auth: false, threads: false, routed: false }
     }
 }
 
@@ -50,8 +51,14 @@ impl FromStr for Variant {
                 "tls" if is_evenkeel || is_redis => variant.tls = true,
                 "auth" if is_evenkeel => variant.auth = true,
                 "threads" if is_evenkeel => variant.threads = true,
+                "routed" if matches!(kind, Kind::Cluster | Kind::ClusterShared) => {
+                    variant.routed = true
+                }
                 _ => return Err(format!("`{}` has no option `+{option}`", kind.name())),
             }
+        }
+        if variant.routed && (variant.grpc || variant.tls || variant.auth) {
+            return Err("`+routed` works only with plain RESP".to_owned());
         }
         Ok(variant)
     }
@@ -64,6 +71,7 @@ impl fmt::Display for Variant {
             ("+tls", self.tls),
             ("+auth", self.auth),
             ("+threads", self.threads),
+            ("+routed", self.routed),
         ];
         let options = options.iter().filter(|(_, is_on)| *is_on).map(|(name, _)| *name);
         formatter.pad(&(self.kind.name() + &options.collect::<String>()))
@@ -81,6 +89,7 @@ pub(crate) fn help(introduction: &str) -> String {
         - +grpc: Use gRPC instead of RESP (Evenkeel)\n\
         - +tls: Use TLS between the load generator and the servers (Evenkeel and Redis)\n\
         - +threads: Use one I/O thread (Evenkeel)\n\
+        - +routed: Send each key to its leader, as a cluster client does (cluster and cluster-shared)\n\
         - +auth: Authenticate as a user with the role read-write (Evenkeel)"
 }
 
@@ -96,6 +105,9 @@ impl Target {
         let (mut arguments, dir) = (arguments.clone(), self.dir.display().to_string());
         if variant.grpc {
             arguments.settings.push(format!("listen.http={}", loopback(port + HTTP_PORT_OFFSET)));
+        }
+        if variant.routed {
+            arguments.settings.push("cluster.mode=redirect".to_owned());
         }
         if variant.threads {
             arguments.settings.insert(0, "listen.io_threads=1".to_owned());
@@ -122,6 +134,7 @@ impl Target {
 
     /// Directs the load of a running target to the variant's protocol and user.
     pub(super) fn direct_load(&mut self, variant: Variant) -> Result<(), BenchError> {
+        self.place.is_routed = variant.routed;
         if variant.auth {
             self.create_user(self.place.addresses[0])?;
         }
