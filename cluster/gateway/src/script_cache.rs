@@ -107,6 +107,9 @@ impl Pool {
     fn touch(&mut self, digest: &[u8], origin: Origin) -> Option<&Source> {
         let place = self.places.get_mut(digest)?;
         let share = self.shares.get_mut(&place.user).expect("a script's user has a share");
+        if place.rank.1 == self.use_count && origin <= place.rank.0 {
+            return share.sources.get(&place.rank);
+        }
         let source = share.sources.remove(&place.rank).expect("a script is in its user's share");
         self.use_count += 1;
         place.rank = (origin.max(place.rank.0), self.use_count);

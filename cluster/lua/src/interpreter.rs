@@ -6,6 +6,7 @@ use bytes::Bytes;
 use evenkeel_runtime::memory::scaled;
 use evenkeel_wire::reply::Reply;
 use mlua::{Error, Function, HookTriggers, Lua, LuaOptions, StdLib, Table, Value, VmState};
+use scoped_tls_hkt::scoped_thread_local;
 
 use crate::library::errors::{CHUNK_NAME, message_of};
 use crate::{Budget, Host, MEMORY_MAX, Source, Stop, convert, library, meter};
@@ -30,6 +31,9 @@ struct Interpreter {
 thread_local! {
     static IDLE: Cell<Option<Interpreter>> = const { Cell::new(None) };
 }
+
+// The host of the running script.
+scoped_thread_local!(static mut HOST: for<'a> &'a mut (dyn Host + 'a));
 
 /// Compiles a script without running it.
 ///
@@ -63,11 +67,38 @@ pub fn run(
 fn with_interpreter<T>(work: impl FnOnce(&Interpreter) -> T) -> T {
     let interpreter = IDLE.take().map_or_else(Interpreter::new, Ok).expect("the sandbox is valid");
     let lua = &interpreter.lua;
-    lua.set_memory_limit(lua.used_memory() + scaled(MEMORY_MAX)).expect("mlua owns the allocator");
     set_hook(lua, HOOK_INTERVAL).expect("a global hook allocates nothing in Lua");
     let result = work(&interpreter);
     IDLE.set(Some(interpreter).filter(|it| it.lua.used_memory() <= RETAINED_MEMORY_MAX));
     result
+}
+
+/// Runs code of a script with its memory limited to `MEMORY_MAX` more than `used_before`. Other work has no limit,
+/// because mlua then needs no protected call for each value. Its size is bounded by that of a request or a reply.
+fn with_memory_limit<T>(lua: &Lua, used_before: usize, work: impl FnOnce() -> T) -> T {
+    lua.set_memory_limit(used_before + scaled(MEMORY_MAX)).expect("mlua owns the allocator");
+    let result = work();
+    lua.set_memory_limit(0).expect("mlua owns the allocator");
+    result
+}
+
+/// Runs or checks a command of the script. Returns whether the reply is an error, and the reply. If the host stops
+/// the script, both are nil. That is frequent across shards, and an error of mlua would cost a traceback.
+fn execute(
+    lua: &Lua,
+    (words, count, is_resp3, is_check): (Table, usize, bool, bool),
+) -> mlua::Result<(Option<bool>, Value)> {
+    meter::check_time()?;
+    let reply = match convert::to_command(&words, count)? {
+        Ok(command) if is_check => Some(HOST.with(|host| host.allows(command))),
+        Ok(command) => HOST.with(|host| host.call(command, is_resp3)),
+        Err(text) => Some(Reply::error(text)),
+    };
+    let Some(reply) = reply else {
+        drop(meter::stop(Stop::Host));
+        return Ok((None, Value::Nil));
+    };
+    Ok((Some(reply.is_error()), convert::to_value(lua, reply, is_resp3)?))
 }
 
 /// One instruction can process a whole string, so the interval shrinks after a large allocation.
@@ -89,7 +120,8 @@ impl Interpreter {
     fn new() -> mlua::Result<Interpreter> {
         let lua = Lua::new_with(StdLib::TABLE | StdLib::STRING | StdLib::MATH, LuaOptions::new())?;
         let sandbox = lua.load(include_str!("sandbox.lua")).set_name("=sandbox");
-        let (environment, enter) = sandbox.call(library::create(&lua)?)?;
+        let (environment, enter) =
+            sandbox.call((library::create(&lua)?, lua.create_function(execute)?))?;
         Ok(Interpreter { compiled: lua.create_table()?, environment, enter, lua })
     }
 
@@ -99,7 +131,9 @@ impl Interpreter {
             if let Some(script) = self.compiled.raw_get(&digest)? {
                 return Ok(script);
             }
-            let script = library::compile_text(&self.lua, source.code())?;
+            let script = with_memory_limit(&self.lua, self.lua.used_memory(), || {
+                library::compile_text(&self.lua, source.code())
+            })?;
             script.set_environment(self.environment.clone())?;
             self.compiled.raw_set(digest, &script).map(|()| script)
         };
@@ -116,25 +150,12 @@ impl Interpreter {
         seed: u32,
         host: &mut dyn Host,
     ) -> mlua::Result<Reply> {
-        let lua = &self.lua;
+        let (lua, used_before) = (&self.lua, self.lua.used_memory());
         let [keys, values] =
             inputs.map(|it| lua.create_sequence_from(it.iter().map(mlua::LuaString::wrap)));
-        let (value, is_resp3, error_line): (Value, bool, Option<u32>) = lua.scope(|scope| {
-            let execute = scope.create_function_mut(
-                |lua, (words, count, is_resp3, is_check): (Table, usize, bool, bool)| {
-                    meter::check_time()?;
-                    let reply = match convert::to_command(&words, count)? {
-                        Ok(command) if is_check => host.allows(command),
-                        Ok(command) => {
-                            host.call(command, is_resp3).ok_or_else(|| meter::stop(Stop::Host))?
-                        }
-                        Err(text) => Reply::error(text),
-                    };
-                    Ok((reply.is_error(), convert::to_value(lua, reply, is_resp3)?))
-                },
-            )?;
-            self.enter.call((script, keys?, values?, seed, execute))
-        })?;
+        let arguments = (script, keys?, values?, seed);
+        let (value, is_resp3, error_line): (Value, bool, Option<u32>) =
+            HOST.set(host, || with_memory_limit(lua, used_before, || self.enter.call(arguments)))?;
         Ok(match (convert::to_reply(value, is_resp3)?, error_line) {
             (Reply::Error(text), Some(line)) => {
                 let digest = source.digest.escape_ascii();

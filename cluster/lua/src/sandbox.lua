@@ -1,8 +1,8 @@
--- Builds the environment of scripts from the functions of `library.rs`. Returns the environment and
--- the function that runs a script in it.
+-- Builds the environment of scripts from the functions of `library.rs` and the one that executes a
+-- command. Returns the environment and the function that runs a script in it.
 --
 -- Scripts share these tables, so they see only read-only proxies.
-local native = ...
+local native, execute = ...
 local insert, select, type = table.insert, select, type
 
 local LOG_COUNT_MAX = 16
@@ -12,7 +12,7 @@ local SLOW_STEP_COUNT = 64
 local RANDOM_MODULUS = 2147483647
 
 -- The state of the running script.
-local execute, is_resp3, random_state, addresses, log_count, error_line, json_settings
+local is_stopped, is_resp3, random_state, addresses, log_count, error_line, json_settings
 
 -- The table behind each proxy.
 local targets = {}
@@ -445,13 +445,25 @@ local redis = {
 globals.redis = redis
 globals.server = redis
 
+-- A script that catches this error is stopped again by `native.caught`.
+local function stop()
+  is_stopped = true
+  error("the script was stopped", 0)
+end
+
 function redis.call(...)
   local is_error, reply = execute({ ... }, select("#", ...), is_resp3, false)
+  if is_error == nil then
+    stop()
+  end
   return is_error and error(reply) or reply
 end
 
 function redis.pcall(...)
-  local _, reply = execute({ ... }, select("#", ...), is_resp3, false)
+  local is_error, reply = execute({ ... }, select("#", ...), is_resp3, false)
+  if is_error == nil then
+    stop()
+  end
   return reply
 end
 
@@ -516,7 +528,7 @@ globals._G = read_only(setmetatable(globals, {
 }))
 
 local function record_line(problem)
-  error_line = native.line()
+  error_line = is_stopped and 1 or native.line()
   return problem
 end
 
@@ -531,12 +543,12 @@ local function to_error_reply(problem)
 end
 
 -- Returns the reply, whether the script chose RESP3, and the line of an error.
-local function enter(script, keys, values, seed, execute_command)
+local function enter(script, keys, values, seed)
   globals.KEYS, globals.ARGV = keys, values
-  execute, is_resp3, addresses, log_count, error_line = execute_command, false, nil, 0, 1
+  is_stopped, is_resp3, addresses, log_count, error_line = false, false, nil, 0, 1
   random_state, json_settings = seed % (RANDOM_MODULUS - 1) + 1, nil
   local is_ok, result = xpcall(script, record_line)
-  if is_ok then
+  if is_ok or is_stopped then
     return result, is_resp3
   end
   return to_error_reply(result), is_resp3, error_line

@@ -58,7 +58,9 @@ impl Source {
 pub(crate) fn sha1_hex(bytes: &[u8]) -> String {
     let digest = digest(&SHA1_FOR_LEGACY_USE_ONLY, bytes);
     let digits = digest.as_ref().iter().flat_map(|byte| [byte >> 4, byte & 15]);
-    digits.filter_map(|digit| char::from_digit(digit.into(), 16)).collect()
+    let mut text = String::with_capacity(2 * digest.as_ref().len());
+    text.extend(digits.map(|digit| char::from(b"0123456789abcdef"[usize::from(digit)])));
+    text
 }
 
 pub(crate) fn check_limits(text: &[u8]) -> Result<(), String> {

@@ -1,7 +1,9 @@
 //! The access that each RESP command needs, and the filtering of its reply.
 
+use std::cell::OnceCell;
 use std::ops::Bound;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use evenkeel_node::api::Execution;
 use evenkeel_node::command::registry::KeyPermissions;
@@ -110,7 +112,19 @@ pub(crate) fn script_rights<S: Service>(
     shared: &Shared<S>,
     client: &Client,
     keyspace: u8,
-) -> Rights {
+) -> Arc<Rights> {
+    thread_local! {
+        static ALL: OnceCell<Arc<Rights>> = const { OnceCell::new() };
+    }
+    let build = || Arc::new(build_rights(shared, client, keyspace));
+    if shared.security.checks_requests() || client.identity.login().is_some() {
+        return build();
+    }
+    // Without any check, the rights are the same for every client and node.
+    ALL.with(|all| Arc::clone(all.get_or_init(build)))
+}
+
+fn build_rights<S: Service>(shared: &Shared<S>, client: &Client, keyspace: u8) -> Rights {
     let login = client.identity.login();
     let grants = login.iter().flat_map(|login| &login.principal.grants);
     let prefixes = |access: &dyn Fn(&[u8]) -> Access<'_>| {

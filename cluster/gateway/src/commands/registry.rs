@@ -14,6 +14,7 @@ use evenkeel_wire::command::{self, Command, CommandError};
 use evenkeel_wire::table::{
     self, COMMANDS, CommandInfo, FLAG_BLOCKING, FLAG_NO_MULTI, Spec, Specs,
 };
+use smallvec::SmallVec;
 
 use crate::commands::{self, CommandContext, Outcome, redis_port};
 use crate::security::Access;
@@ -139,7 +140,7 @@ impl<S: Service> Registry<S> {
     }
 
     fn search(&self, arguments: &Arguments<'_>) -> usize {
-        let (mut name, mut found) = (Vec::with_capacity(2 * WORD_SIZE_MAX), self.rows.len() - 1);
+        let (mut name, mut found) = (SmallVec::<[u8; 32]>::new(), self.rows.len() - 1);
         let is_word = |word: &&[u8]| word.len() <= WORD_SIZE_MAX && !word.contains(&b'|');
         for word in arguments.iter().take(3).take_while(is_word) {
             name.extend(word.iter().map(u8::to_ascii_lowercase));

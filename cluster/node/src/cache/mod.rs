@@ -430,7 +430,9 @@ impl LocalCache {
         if let Some(command) = command.over_all_keys() {
             return self.evaluate_on_all_keys(store, command, now_ms);
         }
-        let Ok(done) = command.evaluate(&self.view(store, fetched), now_ms) else {
+        let mut view = self.view(store, fetched);
+        view.chunking.splices = view.chunking.tables;
+        let Ok(done) = command.evaluate(&view, now_ms) else {
             return not_in_memory();
         };
         let is_skipped = done.writes.is_empty() && PlantedBug::NoOpKeepsLease.is_planted();

@@ -7,7 +7,7 @@ use evenkeel_engine::store::{ChunkTable, OpenTable, Store};
 use evenkeel_wire::peer::primary_replica::TableChange;
 use smallvec::SmallVec;
 
-use crate::evaluation::{Update, hidden_keys};
+use crate::evaluation::{ChunkPart, Update, hidden_keys};
 
 /// Chunks are compared in blocks of this many bytes.
 const BLOCK_SIZE: usize = 32;
@@ -40,14 +40,14 @@ impl TableWrites {
         let size_of =
             |id: &u64| store.table(*id).map_or(ChunkTable::EMPTY_BYTES, ChunkTable::bytes);
         let mut sizes = Vec::from_iter(self.ids.iter().map(size_of).map(|size| (size, size)));
-        let bytes = |chunk: Option<&[u8]>| chunk.map_or(0, |it| ChunkTable::chunk_bytes(it.len()));
-        for Update { key, value, .. } in writes {
-            if let Some((id, number)) = hidden_keys::decode_table_chunk(key)
+        let bytes = |size: Option<usize>| size.map_or(0, ChunkTable::chunk_bytes);
+        for write in writes {
+            if let Some((id, number)) = hidden_keys::decode_table_chunk(&write.key)
                 && let Ok(index) = self.ids.binary_search(&id)
             {
-                let old = store.table(id).and_then(|table| table.get(number));
+                let old = store.table(id).and_then(|table| table.get(number)).map(<[u8]>::len);
                 sizes[index].1 =
-                    (sizes[index].1 + bytes(value.as_deref())).saturating_sub(bytes(old));
+                    (sizes[index].1 + bytes(write.new_size())).saturating_sub(bytes(old));
             }
         }
         sizes
@@ -56,7 +56,7 @@ impl TableWrites {
     /// Returns a bound on each of the new `sizes`, which needs no lookups of chunks.
     pub(super) fn size_max(&self, store: &Store, writes: &[Update<'_>]) -> u64 {
         let old = self.ids.iter().filter_map(|id| store.table(*id)).map(ChunkTable::bytes);
-        let added = writes.iter().flat_map(|it| &it.value).map(|it| 2 * it.len() as u64 + 128);
+        let added = writes.iter().filter_map(Update::new_size).map(|size| 2 * size as u64 + 128);
         old.chain(added).sum()
     }
 
@@ -70,13 +70,18 @@ impl TableWrites {
         for &id in &self.ids {
             listener(id, TableChange::Open { version: store.open_table(id).table().version() });
         }
-        writes.retain(|Update { key, value, .. }| {
+        writes.retain(|Update { key, value, part, .. }| {
             let Some((id, number)) = hidden_keys::decode_table_chunk(key) else { return true };
-            if let Some(table) = &mut store.opened_table(id)
-                && let Some(change) =
-                    difference(number, table.table().get(number), value.as_deref())
-            {
-                edit_table(table, change);
+            let Some(table) = &mut store.opened_table(id) else { return false };
+            let change = match (*part, value.as_deref()) {
+                (Some(ChunkPart { start, end, .. }), Some(bytes)) => (start != end
+                    || !bytes.is_empty())
+                .then_some(TableChange::Splice { number, start, end, bytes }),
+                (_, new) => difference(number, table.table().get(number), new),
+            };
+            if let Some(change) = change {
+                let fits = edit_table(table, change);
+                assert!(fits, "a change was made for the chunk that the table has");
                 listener(id, change);
             }
             false
@@ -108,6 +113,7 @@ pub(crate) fn edit_table(table: &mut OpenTable<'_>, change: TableChange<'_>) -> 
     }
 }
 
+/// Finds the change in a chunk that was written as a whole, as a transaction does.
 fn difference<'n>(
     number: u64,
     old: Option<&[u8]>,

@@ -39,6 +39,10 @@ impl View for CacheView<'_> {
         self.chunking
     }
 
+    fn needs_versions(&self) -> bool {
+        false
+    }
+
     fn frequency(&self, key: &[u8]) -> Option<u8> {
         self.store.frequency(key)
     }

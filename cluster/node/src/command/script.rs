@@ -1,6 +1,7 @@
 //! Lua scripts. A script runs as a statement of a transaction.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use bytes::Bytes;
 pub use evenkeel_lua::Source;
@@ -34,7 +35,7 @@ pub struct Script {
     pub(super) keys: Vec<Bytes>,
     /// `ARGV`.
     pub(super) values: Vec<Bytes>,
-    pub(super) rights: Rights,
+    pub(super) rights: Arc<Rights>,
     /// Every evaluation of a request draws the same random numbers.
     pub(super) seed: u32,
     /// A key of the shard in which a script without `KEYS` runs.
@@ -103,14 +104,19 @@ pub fn time_reply(unix_us: u64) -> Reply {
 }
 
 impl Script {
-    pub fn new(source: &Source, keys: &[Bytes], values: &[Bytes], rights: Rights) -> Script {
+    pub fn new(
+        source: &Source,
+        keys: &[Bytes],
+        values: &[Bytes],
+        rights: impl Into<Arc<Rights>>,
+    ) -> Script {
         let (source, keys, values) = (source.clone(), keys.to_vec(), values.to_vec());
         let seed = runtime::random_u64() as u32;
         Script {
             source,
             keys,
             values,
-            rights,
+            rights: rights.into(),
             seed,
             routing_key: None,
             collections_refusal: None,

@@ -14,7 +14,7 @@ use self::hidden_keys::is_hidden;
 pub use self::limits::{REPLY_SIZE_MAX, STRING_SIZE_MAX};
 pub(crate) use self::limits::{VALUE_FRAMING_SIZE, reply_too_large, value_size, write_too_large};
 pub use self::view::{Chunking, Seen, View};
-pub(crate) use self::write::{Update, Write};
+pub(crate) use self::write::{ChunkPart, Update, Write};
 use crate::diagnostics::observe::digest;
 use crate::long_work;
 
@@ -32,6 +32,7 @@ pub(crate) struct Done<'a> {
     pub(crate) reply: Reply,
     pub(crate) writes: Vec<Update<'a>>,
     /// The keys on which the result depends, with their versions; 0 for an absent or expired key.
+    /// See `View::needs_versions`.
     pub(crate) reads: Vec<(&'a [u8], u64)>,
     /// The bytes that the command has read of collections.
     pub(crate) processed: usize,
@@ -144,7 +145,9 @@ impl<'v, 'a> Evaluation<'v, 'a> {
             }
         };
         let expired = expires_at_ms != 0 && expires_at_ms <= self.now_ms;
-        self.reads.push((key, if expired { 0 } else { version }));
+        if expired || self.view.needs_versions() {
+            self.reads.push((key, if expired { 0 } else { version }));
+        }
         (!expired).then_some(LiveKey { expires_at_ms, location, value_type })
     }
 

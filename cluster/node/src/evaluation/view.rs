@@ -27,6 +27,13 @@ pub trait View {
         Chunking::default()
     }
 
+    /// Returns whether the writes will be conditional on the versions of the keys that were read. Otherwise the read
+    /// set has only the absent keys.
+    #[doc(hidden)]
+    fn needs_versions(&self) -> bool {
+        true
+    }
+
     /// Returns how often values were fetched for this request, and their size in bytes.
     #[doc(hidden)]
     fn fetch_totals(&self) -> (u32, usize) {
@@ -82,6 +89,8 @@ pub struct Chunking {
     /// The chunks are in the tables of a store in memory. They keep their numbers when they change, and have
     /// no owner.
     pub(crate) tables: bool,
+    /// The writes go straight to the view's own tables, so they may replace parts of chunks.
+    pub(crate) splices: bool,
     /// Only for a view of several shards: their number. A table cannot move to another one.
     pub(crate) shard_count: u16,
 }

@@ -16,6 +16,16 @@ pub(crate) struct Update<'a> {
     pub(crate) expires_at_ms: u64,
     /// The events of a collection. Those of other writes follow from the command.
     pub(crate) events: Events,
+    /// Only with `Chunking::splices`: the value replaces this part of a table's chunk.
+    pub(crate) part: Option<ChunkPart>,
+}
+
+/// Offsets in a chunk, and the chunk's size after the change.
+#[derive(Clone, Copy)]
+pub(crate) struct ChunkPart {
+    pub(crate) start: u32,
+    pub(crate) end: u32,
+    pub(crate) size: u32,
 }
 
 /// An owned change to one key, which can outlive its command.
@@ -37,6 +47,7 @@ impl<'a> Update<'a> {
             value_type,
             expires_at_ms,
             events: &[],
+            part: None,
         }
     }
 
@@ -47,7 +58,14 @@ impl<'a> Update<'a> {
             value_type: ValueType::STRING,
             expires_at_ms: 0,
             events: &[],
+            part: None,
         }
+    }
+
+    /// Returns the size of the key's value after the change, or `None` for a delete.
+    pub(crate) fn new_size(&self) -> Option<usize> {
+        let size = self.value.as_ref()?.len();
+        Some(self.part.map_or(size, |part| part.size as usize))
     }
 }
 

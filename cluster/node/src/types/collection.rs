@@ -45,6 +45,7 @@ pub(crate) mod large_string;
 mod leaf;
 pub(crate) mod links;
 mod pack;
+mod splice;
 mod stale_members;
 pub(crate) mod stream;
 mod tree;
@@ -163,8 +164,12 @@ impl<'v, 'a> Evaluation<'v, 'a> {
         let key = collection.chunks.root;
         if collection.is_changed && collection.needs_key() {
             let root = collection.encode(self.view.chunking().collections)?;
-            let chunks: Vec<Update<'a>> = collection.chunks.writes;
-            self.writes.extend(chunks);
+            let mut chunks: Vec<Update<'a>> = collection.chunks.writes;
+            if self.writes.is_empty() {
+                self.writes = chunks;
+            } else {
+                self.writes.append(&mut chunks);
+            }
             self.writes.push(Update { events, ..Update::put(key, root, collection.expires_at_ms) });
         } else if collection.is_changed && collection.key_exists {
             self.writes.push(Update { events, ..Update::delete(key) });

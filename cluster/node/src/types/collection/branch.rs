@@ -1,7 +1,9 @@
 //! A branch of the tree. Only the children that a command visits are decoded. The others stay in
 //! runs of encoded bytes, which are copied when the branch is stored.
 
-use super::leaf::Key;
+use std::ops::Range;
+
+use super::leaf::{Key, starts_below};
 use super::tree_node::{Stored, Subtree, TreeNode, take_link, take_sized};
 use super::{Result, damaged};
 
@@ -13,13 +15,37 @@ const SUBTREE_OVERHEAD: usize = 6;
 pub(super) struct Branch<'v> {
     /// A run has the separator of its first subtree, and the items of all.
     pub(super) children: Vec<Subtree<'v>>,
+    /// The encoding that was loaded, which the runs are parts of.
+    pub(super) loaded: &'v [u8],
 }
 
 impl<'v> Branch<'v> {
     pub(super) fn new(bytes: &'v [u8], len: usize) -> Option<Branch<'v>> {
         let mut children = Vec::with_capacity(5);
         children.push(run(bytes, len)?);
-        Some(Branch { children })
+        Some(Branch { children, loaded: bytes })
+    }
+
+    pub(super) fn of(children: Vec<Subtree<'v>>) -> Branch<'v> {
+        Branch { children, loaded: &[] }
+    }
+
+    /// Returns the children between the runs at the two ends, and the part of `loaded` that they replace.
+    pub(super) fn decoded_part(&mut self) -> (&mut [Subtree<'v>], Range<usize>) {
+        let (loaded, mut span) = (self.loaded.as_ptr_range(), 0..self.loaded.len());
+        let mut indexes = 0..self.children.len();
+        if let Some(Stored::Run(run)) = self.children.first().and_then(|first| first.stored)
+            && run.as_ptr_range().start == loaded.start
+        {
+            (span.start, indexes.start) = (run.len(), 1);
+        }
+        if let Some(Stored::Run(run)) =
+            self.children[indexes.clone()].last().and_then(|it| it.stored)
+            && run.as_ptr_range().end == loaded.end
+        {
+            (span.end, indexes.end) = (span.end - run.len(), indexes.end - 1);
+        }
+        (&mut self.children[indexes], span)
     }
 
     pub(super) fn len(&self) -> usize {
@@ -34,7 +60,7 @@ impl<'v> Branch<'v> {
     /// Decodes the child to which a key belongs, and returns its index.
     pub(super) fn child_with<const N: usize>(&mut self, key: &Key<'_, N>) -> Result<usize> {
         let index = self.children[1..].partition_point(|it| key.compare(&it.separator).is_ge());
-        self.open(index, |_, separator| key.compare(separator).is_ge()).ok_or_else(damaged)
+        self.open(index, reached_by(key)).ok_or_else(damaged)
     }
 
     /// Decodes the child with a rank, or else the last one. Returns its index and its first rank.
@@ -78,29 +104,20 @@ impl<'v> Branch<'v> {
         if self.children.len() < 4 || self.fill_percent() < Some(100) {
             return Vec::new();
         }
-        let mut upper = Branch { children: self.children.split_off(self.children.len() / 2) };
+        let mut upper = Branch::of(self.children.split_off(self.children.len() / 2));
         let (separator, after) = (std::mem::take(&mut upper.children[0].separator), upper.split());
         let upper = Subtree { separator, ..upper.into_subtree() };
         self.split().into_iter().chain([upper]).chain(after).collect()
     }
 
-    /// Takes one subtree out of the run at `index`, and returns its index. It is the last one for
-    /// which `is_reached` holds, given the run's items before it and its separator.
+    /// Takes the subtree that `search` finds out of the run at `index`, and returns its index.
     #[inline]
     fn open(&mut self, index: usize, is_reached: impl Fn(usize, &[u8]) -> bool) -> Option<usize> {
         let Subtree { stored: Some(Stored::Run(bytes)), len: total, .. } = self.children[index]
         else {
             return Some(index);
         };
-        let (mut start, mut rest, mut before) = (bytes, bytes, 0);
-        take_sized(&mut rest)?;
-        loop {
-            let (len, next) = (take_link(&mut rest)?.0, rest);
-            if !take_sized(&mut rest).is_some_and(|separator| is_reached(before + len, separator)) {
-                break;
-            }
-            (start, before) = (next, before + len);
-        }
+        let (before, mut start) = search(bytes, is_reached)?;
         let skipped = &bytes[..bytes.len() - start.len()];
         let child = Subtree::decode(&mut start).filter(|child| child.len != 0)?;
         let optional = |bytes: &'v [u8], len| match (bytes, len) {
@@ -116,6 +133,60 @@ impl<'v> Branch<'v> {
         let Some(before) = before else { return Some(index) };
         self.children.insert(index, before);
         Some(index + 1)
+    }
+}
+
+/// Finds the child to which a key belongs in an encoded branch. Returns the number of items before it, its own
+/// number of items, and its place.
+pub(super) fn find_child<'v, const N: usize>(
+    bytes: &'v [u8],
+    key: &Key<'_, N>,
+) -> Option<(usize, usize, Stored<'v>)> {
+    let (before, mut child) = search(bytes, reached_by(key))?;
+    take_sized(&mut child)?;
+    take_link(&mut child).map(|(len, stored)| (before, len, stored))
+}
+
+/// Finds the last subtree for which `is_reached` holds, or else the first one. That gets the number of items before a
+/// subtree, and the bytes from its start on. So does the caller.
+#[inline(always)]
+fn search(bytes: &[u8], is_reached: impl Fn(usize, &[u8]) -> bool) -> Option<(usize, &[u8])> {
+    let (mut start, mut before) = (bytes, 0);
+    loop {
+        let mut next = start;
+        let len = skip_subtree(&mut next)?;
+        if next.is_empty() || !is_reached(before + len, next) {
+            return Some((before, start));
+        }
+        (start, before) = (next, before + len);
+    }
+}
+
+/// Returns the number of items. The patterns are those of a subtree in a chunk.
+#[inline(always)]
+fn skip_subtree(rest: &mut &[u8]) -> Option<usize> {
+    take_sized(rest)?;
+    let len;
+    (len, *rest) = match **rest {
+        [len @ ..0x80, link @ ..0x80, ref after @ ..] if link & 1 == 1 => (len, after),
+        [len @ ..0x80, link @ 0x80..=0xff, ..0x80, ref after @ ..] if link & 1 == 1 => (len, after),
+        [len @ ..0x80, link @ 0x80..=0xff, 0x80..=0xff, ..0x80, ref after @ ..]
+            if link & 1 == 1 =>
+        {
+            (len, after)
+        }
+        _ => return take_link(rest).map(|(len, _)| len),
+    };
+    Some(len.into())
+}
+
+/// Returns the test of `search` for a key.
+#[inline(always)]
+fn reached_by<const N: usize>(key: &Key<'_, N>) -> impl Fn(usize, &[u8]) -> bool {
+    let prefix = key.prefix();
+    move |_, mut subtree| {
+        starts_below(subtree, prefix)
+            || take_sized(&mut subtree).is_some_and(|separator| key.compare(separator).is_ge())
     }
 }
 

@@ -12,10 +12,13 @@ use evenkeel_engine::ValueType;
 use evenkeel_engine::limits::VALUE_SIZE_MAX;
 
 use super::leaf::LEAF_SIZE_MAX;
+use super::splice::Splice;
 use super::tree_node::{Stored, Subtree, TreeNode, put_number, take_number};
 use super::{Result, damaged, id_of};
 use crate::diagnostics::buggify::batch_limit;
-use crate::evaluation::{Chunking, EvalError, Seen, Update, View, hidden_keys, rejected};
+use crate::evaluation::{
+    ChunkPart, Chunking, EvalError, Seen, Update, View, hidden_keys, rejected,
+};
 use crate::long_work;
 
 /// Maximum size of a field or member together with its value, in bytes.
@@ -43,6 +46,11 @@ pub(crate) const READ_AHEAD_TOTAL_MAX: usize = 8 * 1024 * 1024;
 /// Larger chunks are not read ahead.
 const READ_AHEAD_SIZE_MAX: usize = 8 * LEAF_SIZE_MAX;
 
+/// A change of one element of a large collection rarely has more writes.
+const USUAL_WRITE_COUNT: usize = 8;
+/// After this many searches in a collection, its nodes are kept for the following ones.
+const DIRECT_SEARCH_COUNT_MAX: u8 = 2;
+
 pub(super) struct Chunks<'v, 'a> {
     view: &'v dyn View,
     chunking: Chunking,
@@ -54,6 +62,7 @@ pub(super) struct Chunks<'v, 'a> {
     read_size: Rc<Cell<usize>>,
     /// The leaves below the branch that was decoded last, while the request reads ahead.
     siblings: RefCell<Vec<u64>>,
+    direct_search_count: Cell<u8>,
     has_marker: bool,
     is_removing: bool,
     pub(super) writes: Vec<Update<'static>>,
@@ -68,6 +77,7 @@ impl<'v, 'a> Chunks<'v, 'a> {
             next_number: 0,
             read_size,
             siblings: RefCell::default(),
+            direct_search_count: Cell::new(0),
             has_marker: false,
             is_removing: false,
             chunking: view.chunking(),
@@ -95,17 +105,7 @@ impl<'v, 'a> Chunks<'v, 'a> {
         height: u8,
     ) -> Result<&'n mut TreeNode<'v>> {
         if let (None, Some(stored)) = (&subtree.node, subtree.stored) {
-            let bytes = match stored {
-                Stored::Inline(bytes) => {
-                    self.charge(if height == 0 { bytes.len() } else { 0 }).map(|()| bytes)?
-                }
-                Stored::Chunk(number) if height != 0 && self.chunking.tables => {
-                    self.read_using(number, 0)?
-                }
-                Stored::Chunk(number) => self.read(number)?,
-                Stored::Run(_) => unreachable!("a child is decoded before it is loaded"),
-            };
-            subtree.node = TreeNode::new(bytes, height == 0, subtree.len);
+            subtree.node = TreeNode::new(self.read_node(stored, height)?, height == 0, subtree.len);
             if let (1, Some(TreeNode::Branch(branch))) = (height, &mut subtree.node)
                 && let (READ_AHEAD_ROUND_MIN.., ..READ_AHEAD_TOTAL_MAX) = self.view.fetch_totals()
             {
@@ -115,14 +115,44 @@ impl<'v, 'a> Chunks<'v, 'a> {
                 });
                 self.siblings.replace(numbers.collect());
             }
+        } else if let Some(TreeNode::SplicedLeaf(old, splice)) =
+            subtree.node.take_if(|node| matches!(node, TreeNode::SplicedLeaf(..)))
+        {
+            subtree.node = Some(TreeNode::Leaf(splice.apply(old).into()));
         }
         subtree.node.as_mut().ok_or_else(damaged)
+    }
+
+    /// Returns the encoding of a node with `height` levels below it.
+    #[inline]
+    pub(super) fn read_node(&self, stored: Stored<'v>, height: u8) -> Result<&'v [u8]> {
+        match stored {
+            Stored::Inline(bytes) => {
+                self.charge(if height == 0 { bytes.len() } else { 0 }).map(|()| bytes)
+            }
+            Stored::Chunk(number) if height != 0 && self.chunking.tables => {
+                self.read_using(number, 0)
+            }
+            Stored::Chunk(number) => self.read(number),
+            Stored::Run(_) => unreachable!("a child is decoded before it is loaded"),
+        }
+    }
+
+    /// Counts a search, and returns whether it should read its nodes without keeping them. Most commands search only
+    /// once, and a table has a chunk at hand if it is needed again.
+    pub(super) fn allows_direct_search(&self) -> bool {
+        let count = self.direct_search_count.get();
+        self.direct_search_count.set(count.saturating_add(1));
+        self.chunking.splices && count < DIRECT_SEARCH_COUNT_MAX
     }
 
     /// Gives up the stored copy of a node that is changed or removed.
     pub(super) fn release(&mut self, subtree: &mut Subtree<'v>) {
         if let Some(Stored::Chunk(number)) = subtree.stored.take() {
             subtree.former = self.chunking.tables.then_some(self.writes.len() as u32);
+            if self.writes.is_empty() {
+                self.writes.reserve(USUAL_WRITE_COUNT);
+            }
             self.delete(number);
         }
     }
@@ -179,19 +209,25 @@ impl<'v, 'a> Chunks<'v, 'a> {
         is_top: bool,
         target: &mut Vec<u8>,
     ) -> Result<bool> {
-        let bytes = match (subtree.stored, &mut subtree.node) {
-            (Some(Stored::Inline(bytes)), _) => Cow::Borrowed(bytes),
+        let whole = |bytes: Vec<u8>| (&[][..], Splice { span: 0..0, bytes });
+        let (old, splice) = match (subtree.stored, subtree.node.take()) {
+            (Some(Stored::Inline(bytes)), _)
+            | (None, Some(TreeNode::Leaf(Cow::Borrowed(bytes)))) => {
+                (bytes, Splice { span: 0..0, bytes: Vec::new() })
+            }
             (Some(chunk), _) => {
                 subtree.encode(chunk, target);
                 return Ok(true);
             }
-            (None, Some(TreeNode::Leaf(bytes))) => std::mem::take(bytes),
-            (None, Some(TreeNode::Branch(branch))) => {
-                let mut bytes = Vec::with_capacity(LEAF_SIZE_MAX / 2);
-                for child in &mut branch.children {
-                    self.store(child, false, &mut bytes)?;
-                }
-                bytes.into()
+            (None, Some(TreeNode::Leaf(Cow::Owned(bytes)))) => whole(bytes),
+            (None, Some(TreeNode::SplicedLeaf(old, splice))) => (old, splice),
+            (None, Some(TreeNode::Branch(mut branch))) if self.chunking.splices => {
+                let (children, span) = branch.decoded_part();
+                let bytes = self.store_all(children, 16 * children.len())?;
+                (branch.loaded, Splice { span, bytes })
+            }
+            (None, Some(TreeNode::Branch(mut branch))) => {
+                whole(self.store_all(&mut branch.children, LEAF_SIZE_MAX / 2)?)
             }
             (None, None) => unreachable!("a changed node is loaded"),
         };
@@ -200,16 +236,33 @@ impl<'v, 'a> Chunks<'v, 'a> {
             Some(_) => TABLE_TOP_SIZE_MAX,
             None => LEAF_SIZE_MAX,
         };
-        let is_chunk = (!is_top || top_size_max < bytes.len()) && self.chunking.collections;
-        let stored = match subtree.former {
-            _ if !is_chunk => Stored::Inline(&bytes),
-            Some(index) if bytes.len() <= CHUNK_SIZE_MAX => {
-                Stored::Chunk(self.rewrite(index as usize, bytes.into_owned()))
+        let size = splice.size_after(old);
+        if is_top && size <= top_size_max || !self.chunking.collections {
+            // The node is copied only once, into its parent.
+            subtree.encode_inline_head(size, target);
+            for part in [&old[..splice.span.start], &splice.bytes, &old[splice.span.end..]] {
+                target.extend_from_slice(part);
             }
-            _ => Stored::Chunk(self.write(bytes.into_owned())?),
+            return Ok(false);
+        }
+        let number = match subtree.former.filter(|_| size <= CHUNK_SIZE_MAX) {
+            Some(index) if self.chunking.splices && !old.is_empty() => {
+                self.rewrite_part(index as usize, old, splice)
+            }
+            Some(index) => self.rewrite(index as usize, splice.apply(old)),
+            None => self.write(splice.apply(old))?,
         };
-        subtree.encode(stored, target);
-        Ok(is_chunk)
+        subtree.encode(Stored::Chunk(number), target);
+        Ok(true)
+    }
+
+    /// Returns the encoding of a branch's children.
+    fn store_all(&mut self, children: &mut [Subtree<'v>], capacity: usize) -> Result<Vec<u8>> {
+        let mut bytes = Vec::with_capacity(capacity);
+        for child in children {
+            self.store(child, false, &mut bytes)?;
+        }
+        Ok(bytes)
     }
 
     pub(super) fn has_read_much(&self) -> bool {
@@ -292,6 +345,17 @@ impl<'v, 'a> Chunks<'v, 'a> {
         let write = &mut self.writes[index];
         (write.value, write.value_type) = (Some(bytes.into()), ValueType::CHUNK);
         hidden_keys::decode_table_chunk(&write.key).expect("the write is to a table").1
+    }
+
+    /// Like `rewrite`, for a change to `old`, which is the chunk in the table.
+    fn rewrite_part(&mut self, index: usize, old: &[u8], splice: Splice) -> u64 {
+        let size = splice.size_after(old) as u32;
+        let is_same = old[splice.span.clone()] == splice.bytes;
+        let Splice { span, bytes } =
+            if is_same { Splice { span: 0..0, bytes: Vec::new() } } else { splice };
+        self.writes[index].part =
+            Some(ChunkPart { start: span.start as u32, end: span.end as u32, size });
+        self.rewrite(index, bytes)
     }
 
     fn key(&self, id: u64, number: u64) -> Vec<u8> {

@@ -1,7 +1,10 @@
 //! Searches, edits and splits the leaves of the tree in their encoded form.
 
+#![expect(clippy::big_endian_bytes, reason = "keys sort as bytes")]
+
 use std::cmp::Ordering;
 
+use super::splice::Splice;
 use super::tree_node::{Subtree, TreeNode, put_number, put_sized, take_sized};
 use super::{Result, damaged};
 
@@ -37,6 +40,18 @@ impl<'k> Key<'k, 0> {
 }
 
 impl<const N: usize> Key<'_, N> {
+    /// Returns the first eight bytes, padded with zeros. See `starts_below`.
+    #[inline(always)]
+    pub(super) fn prefix(&self) -> u64 {
+        let mut prefix = [0; 8];
+        prefix[..N].copy_from_slice(&self.head);
+        match self.tail.get(..8 - N) {
+            Some(start) => prefix[N..].copy_from_slice(start),
+            None => prefix[N..][..self.tail.len()].copy_from_slice(self.tail),
+        }
+        u64::from_be_bytes(prefix)
+    }
+
     #[inline(always)]
     pub(super) fn compare(&self, stored: &[u8]) -> Ordering {
         match stored.split_first_chunk::<N>() {
@@ -44,6 +59,13 @@ impl<const N: usize> Key<'_, N> {
             None => self.head.iter().cmp(stored),
         }
     }
+}
+
+/// Returns `true` only if the key at the start of `encoded`, after its size, is less than a key with this prefix. That
+/// settles most steps of a search. The bytes after a shorter key can only make the result `false`.
+#[inline(always)]
+pub(super) fn starts_below(encoded: &[u8], prefix: u64) -> bool {
+    matches!(encoded.first_chunk::<9>(), Some(&[..0x80, ref start @ ..]) if u64::from_be_bytes(*start) < prefix)
 }
 
 /// The first bytes usually decide, without a call of `memcmp`.
@@ -61,36 +83,55 @@ pub(super) fn take_item<'n>(rest: &mut &'n [u8]) -> Result<(&'n [u8], &'n [u8])>
     take_sized(rest).and_then(|key| Some((key, take_sized(rest)?))).ok_or_else(damaged)
 }
 
+/// Like `take_item`, without the result.
+#[inline(always)]
+fn skip_item(rest: &mut &[u8]) -> Result<()> {
+    if let [key_size @ ..0x80, after @ ..] = *rest
+        && let Some([value_size @ ..0x80, after @ ..]) = after.get(usize::from(*key_size)..)
+        && let Some(after) = after.get(usize::from(*value_size)..)
+    {
+        *rest = after;
+        return Ok(());
+    }
+    take_item(rest).map(drop)
+}
+
 /// Returns the size of the first `count` of the `len` items in `bytes`.
 pub(super) fn size_of_items(bytes: &[u8], len: usize, count: usize) -> Result<usize> {
     if len <= count {
         return Ok(bytes.len());
     }
     let mut rest = bytes;
-    (0..count).try_for_each(|_| take_item(&mut rest).map(drop)).map(|()| bytes.len() - rest.len())
+    (0..count).try_for_each(|_| skip_item(&mut rest)).map(|()| bytes.len() - rest.len())
 }
 
 /// Skips and counts the items with smaller keys. Also returns whether the key's own item is next.
 #[inline]
 pub(super) fn seek<const N: usize>(rest: &mut &[u8], key: &Key<'_, N>) -> Result<(usize, bool)> {
-    let (mut count, mut next) = (0, *rest);
-    while !next.is_empty() {
-        match key.compare(take_item(&mut next)?.0) {
-            Ordering::Greater => (count, *rest) = (count + 1, next),
-            order => return Ok((count, order.is_eq())),
+    let (mut count, mut items, prefix) = (0, *rest, key.prefix());
+    let mut order = Ordering::Greater;
+    while !items.is_empty() {
+        if !starts_below(items, prefix) {
+            order = key.compare(take_item(&mut &*items)?.0);
+            if order.is_le() {
+                break;
+            }
         }
+        skip_item(&mut items)?;
+        count += 1;
     }
-    Ok((count, false))
+    *rest = items;
+    Ok((count, order.is_eq()))
 }
 
-/// Merges sorted keys into a leaf of `len` items. Returns its bytes and its length, if it changes.
+/// Merges sorted keys into a leaf of `len` items. Returns the change and the new length, if there is one.
 pub(super) fn edit<'k, const N: usize>(
     bytes: &[u8],
     mut len: usize,
     keys: &[Key<'k, N>],
     editor: &mut Editor<'_, 'k, N>,
-) -> Result<Option<(Vec<u8>, usize)>> {
-    let (mut new, mut value, mut rest, mut copied) = (None, Vec::new(), bytes, 0);
+) -> Result<Option<(Splice, usize)>> {
+    let (mut splice, mut value, mut rest) = (None, Vec::new(), bytes);
     for equal in keys.chunk_by(|one, other| (one.head, one.tail) == (other.head, other.tail)) {
         let (key, (_, exists)) = (&equal[0], seek(&mut rest, &equal[0])?);
         let start = bytes.len() - rest.len();
@@ -101,12 +142,12 @@ pub(super) fn edit<'k, const N: usize>(
             Edit::Remove if exists => false,
             Edit::Remove | Edit::Keep => continue,
         };
-        let new = new.get_or_insert_with(|| {
-            Vec::with_capacity(bytes.len() + key.tail.len() + value.len() + 16)
-        });
-        new.extend_from_slice(&bytes[copied..start]);
-        copied = bytes.len() - rest.len();
+        let Splice { span, bytes: new } =
+            splice.get_or_insert(Splice { span: start..start, bytes: Vec::new() });
+        new.extend_from_slice(&bytes[span.end..start]);
+        span.end = bytes.len() - rest.len();
         if is_put {
+            new.reserve(N + key.tail.len() + value.len() + 8);
             put_number((N + key.tail.len()) as u64, new);
             new.extend_from_slice(&key.head);
             new.extend_from_slice(key.tail);
@@ -114,9 +155,7 @@ pub(super) fn edit<'k, const N: usize>(
         }
         len = (len + usize::from(is_put)).checked_sub(exists.into()).ok_or_else(damaged)?;
     }
-    let Some(mut new) = new else { return Ok(None) };
-    new.extend_from_slice(&bytes[copied..]);
-    Ok(Some((new, len)))
+    Ok(splice.map(|splice| (splice, len)))
 }
 
 /// Divides items into leaves of similar sizes. One of them ends at the offset `boundary`.

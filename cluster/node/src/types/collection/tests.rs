@@ -22,6 +22,8 @@ struct Keys {
     is_packed: bool,
     leaves_garbage: bool,
     allows_compact: bool,
+    /// Chunks keep their numbers and change by splices, as in memory.
+    has_tables: bool,
     loaded: BTreeSet<Vec<u8>>,
     accessed: RefCell<BTreeSet<Vec<u8>>>,
     /// The evaluations and the written bytes of the last command.
@@ -59,8 +61,14 @@ impl View for Keys {
             strings: is_on,
             compact: self.allows_compact,
             garbage: self.leaves_garbage,
+            tables: self.has_tables,
+            splices: self.has_tables,
             ..Chunking::default()
         }
+    }
+
+    fn table_chunk(&self, id: u64, number: u64) -> Option<&[u8]> {
+        self.values.get(&hidden_keys::table_chunk(id, number)).map(|it| &it.0[..])
     }
 
     fn random_seed(&self) -> u64 {
@@ -89,9 +97,15 @@ impl Keys {
                 Err(keys) => self.loaded.extend(keys.into_iter().map(Into::into)),
             }
         };
-        for Update { key, value, value_type, expires_at_ms, .. } in done.writes {
+        for Update { key, value, value_type, expires_at_ms, part, .. } in done.writes {
             self.cost.1 += key.len() + value.as_ref().map_or(0, |it| it.len());
             match value {
+                Some(value) if let Some(part) = part => {
+                    let chunk = &mut self.values.get_mut(&*key).unwrap().0;
+                    chunk.splice(part.start as usize..part.end as usize, value.iter().copied());
+                    assert_eq!(chunk.len(), part.size as usize);
+                    continue;
+                }
                 Some(value) => {
                     self.values.insert(key.into(), (value.into(), value_type, expires_at_ms))
                 }
@@ -99,6 +113,12 @@ impl Keys {
             };
         }
         done.reply
+    }
+
+    fn filled(mut self, command: &str, count: usize) -> Keys {
+        let elements = String::from_iter((0..count).map(|it| format!("{it} member:{it:020} ")));
+        self.ask(&format!("{command} k {elements}"));
+        self
     }
 
     fn below(&mut self, limit: usize) -> usize {
@@ -149,8 +169,10 @@ fn bulks<T: AsRef<[u8]>>(all: impl IntoIterator<Item = T>) -> Reply {
 #[test]
 fn a_list_agrees_with_a_vector() {
     for seed in 0..4 {
-        let (mut keys, mut list) =
-            (Keys { seed, is_packed: seed == 0, ..Keys::default() }, Vec::<String>::new());
+        let (mut keys, mut list) = (
+            Keys { seed, is_packed: seed == 0, has_tables: seed == 3, ..Keys::default() },
+            Vec::<String>::new(),
+        );
         for step in 0..1500 {
             let (new, at) = (name(keys.below(400)), keys.below(list.len().max(1)));
             let (line, ()) = match keys.below(if list.is_empty() { 2 } else { 6 + step / 300 }) {
@@ -179,8 +201,10 @@ fn a_list_agrees_with_a_vector() {
 #[test]
 fn a_sorted_set_agrees_with_an_ordered_set() {
     for seed in 0..4 {
-        let (mut keys, mut set) =
-            (Keys { seed, is_packed: seed == 0, ..Keys::default() }, BTreeSet::new());
+        let (mut keys, mut set) = (
+            Keys { seed, is_packed: seed == 0, has_tables: seed == 3, ..Keys::default() },
+            BTreeSet::new(),
+        );
         for step in 0..1200 {
             let (member, score, at) =
                 (name(keys.below(450)), keys.below(4) as i64 - 2, keys.below(set.len().max(1)));
@@ -255,7 +279,7 @@ fn only_distinct_members_count_against_the_size_of_a_value() {
 #[test]
 fn changes_in_bulk_agree_with_a_map() {
     for seed in 0..3 {
-        let mut keys = Keys { seed, ..Keys::default() };
+        let mut keys = Keys { seed, has_tables: seed == 2, ..Keys::default() };
         let mut scores = BTreeMap::new();
         for step in 0..60 {
             let (count, is_add, before) =
@@ -292,12 +316,7 @@ fn pushes_at_either_end_fill_their_leaves() {
 }
 
 fn filled(command: &str, count: usize) -> Keys {
-    let mut keys = Keys::default();
-    keys.ask(&format!(
-        "{command} k {}",
-        String::from_iter((0..count).map(|it| format!("{it} member:{it:020} ")))
-    ));
-    keys
+    Keys::default().filled(command, count)
 }
 
 #[test]
@@ -320,6 +339,20 @@ fn a_change_of_a_large_collection_writes_little_and_takes_few_rounds() {
             "{change}: {:?}",
             keys.cost
         );
+    }
+}
+
+#[test]
+fn a_change_in_a_table_writes_only_what_differs() {
+    for (fill, change) in [
+        ("HSET", "HSET k 5 x"),
+        ("RPUSH", "RPOPLPUSH k k"),
+        ("SADD", "SREM k 5"),
+        ("ZADD", "ZINCRBY k 2000 member:00000000000000000005"),
+    ] {
+        let mut keys = Keys { has_tables: true, ..Keys::default() }.filled(fill, 3000);
+        assert!(!keys.ask(change).is_error());
+        assert!((1..500).contains(&keys.cost.1), "{change}: {:?}", keys.cost);
     }
 }
 
@@ -377,8 +410,11 @@ fn damaged_bytes_cause_errors_and_no_panic() {
         ),
         ("RPUSH", "LPUSH k x;LREM k 0 7;LSET k 99 x;RPOP k 99;LTRIM k 1 1"),
     ] {
-        let (mut intact, mut error_count) = (filled(fill, 150), 0);
-        for _ in 0..300 {
+        let mut both = [false, true]
+            .map(|has_tables| Keys { has_tables, ..Keys::default() }.filled(fill, 150));
+        let mut error_count = 0;
+        for round in 0..300 {
+            let intact = &mut both[round % 2];
             let (mut keys, [key, at, byte]) =
                 (intact.clone(), [3, 40, 256].map(|limit| intact.below(limit)));
             let value =

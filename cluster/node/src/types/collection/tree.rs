@@ -6,9 +6,10 @@
 use std::borrow::Cow;
 use std::ops::Range;
 
-use super::branch::Branch;
+use super::branch::{self, Branch};
 use super::chunks::Chunks;
 use super::leaf::{self, Edit, Editor, Key, LEAF_SIZE_MAX, size_of_items, take_item};
+use super::splice::Splice;
 use super::tree_node::{Stored, Subtree, TreeNode};
 use super::{Result, damaged};
 use crate::evaluation::EvalError;
@@ -73,6 +74,7 @@ impl<'v> Tree<'v> {
         let size = match (self.top.stored, &self.top.node) {
             (Some(Stored::Inline(bytes)), _) => bytes.len(),
             (None, Some(TreeNode::Leaf(bytes))) => bytes.len(),
+            (None, Some(TreeNode::SplicedLeaf(old, splice))) => splice.size_after(old),
             _ => return false,
         };
         self.height == 0 && size < LEAF_SIZE_MAX
@@ -88,6 +90,11 @@ impl<'v> Tree<'v> {
         chunks: &Chunks<'v, '_>,
         key: Key<'_, N>,
     ) -> Result<(usize, Option<&[u8]>)> {
+        if let (Some(stored), None) = (self.top.stored, &self.top.node)
+            && chunks.allows_direct_search()
+        {
+            return find_stored(chunks, (stored, self.top.len), self.height, &key);
+        }
         let (mut subtree, mut height, mut rank) = (&mut self.top, self.height, 0);
         loop {
             let len = subtree.len;
@@ -97,16 +104,8 @@ impl<'v> Tree<'v> {
                     rank += branch.children[..index].iter().map(|child| child.len).sum::<usize>();
                     (subtree, height) = (&mut branch.children[index], height - 1);
                 }
-                TreeNode::Leaf(bytes) => {
-                    let rest = &mut &bytes[..];
-                    return match leaf::seek(rest, &key)? {
-                        (count, true) if count < len => {
-                            Ok((rank + count, Some(take_item(rest)?.1)))
-                        }
-                        (count, false) if count <= len => Ok((rank + count, None)),
-                        _ => Err(damaged()),
-                    };
-                }
+                TreeNode::Leaf(bytes) => return find_in_leaf((bytes, len), rank, &key),
+                TreeNode::SplicedLeaf(..) => unreachable!("it was loaded"),
             }
         }
     }
@@ -183,7 +182,7 @@ impl<'v> Tree<'v> {
         let result = run(&mut walk, &mut self.top, place).map(|mut siblings| {
             while !siblings.is_empty() {
                 siblings.insert(0, std::mem::take(&mut self.top));
-                let mut branch = Branch { children: siblings };
+                let mut branch = Branch::of(siblings);
                 siblings = branch.split();
                 *self = Tree { height: self.height + 1, top: branch.into_subtree() };
             }
@@ -261,7 +260,7 @@ impl<'c, 'v, 'a> Walk<'c, 'v, 'a> {
             Some(TreeNode::Branch(branch)) => {
                 for_ranks(branch, ranks, |child, _| self.detach(child, height - 1))?
             }
-            Some(TreeNode::Leaf(_)) => (),
+            Some(_) => (),
             None => return Ok(()),
         }
         subtree.stored = None;
@@ -284,7 +283,7 @@ impl<'c, 'v, 'a> Walk<'c, 'v, 'a> {
                 let edited = leaf::edit(bytes, len, keys, editor)?;
                 return edited.map_or(Ok(Vec::new()), |new| self.replace_leaf(subtree, place, new));
             }
-            None => return Ok(Vec::new()),
+            _ => return Ok(Vec::new()),
         };
         let (mut has_grown, mut has_shrunk, mut is_changed) = (false, false, false);
         while let [first, others @ ..] = keys {
@@ -331,11 +330,11 @@ impl<'c, 'v, 'a> Walk<'c, 'v, 'a> {
                 self.update_branch(subtree, has_grown)
             }
             Some(TreeNode::Leaf(bytes)) => {
-                let (before, after) = bytes.split_at(size_of_items(bytes, len, rank)?);
-                let new = [before, items.0, after].concat();
-                self.replace_leaf(subtree, place, (new, len + items.1))
+                let offset = size_of_items(bytes, len, rank)?;
+                let splice = Splice { span: offset..offset, bytes: items.0.to_vec() };
+                self.replace_leaf(subtree, place, (splice, len + items.1))
             }
-            None => Ok(Vec::new()),
+            _ => Ok(Vec::new()),
         }
     }
 
@@ -350,14 +349,15 @@ impl<'c, 'v, 'a> Walk<'c, 'v, 'a> {
                 0
             }
             count => match self.load(subtree, height)? {
-                Some(TreeNode::Leaf(bytes)) => {
-                    let span = span(bytes, len, &ranks)?;
-                    *bytes = [&bytes[..span.start], &bytes[span.end..]].concat().into();
-                    len - count
-                }
                 Some(TreeNode::Branch(branch)) => {
                     for_ranks(branch, ranks, |child, own| self.remove(child, height - 1, own))?;
                     self.merge_small(branch, height - 1).map(|()| branch.len())?
+                }
+                Some(leaf) => {
+                    let TreeNode::Leaf(bytes) = leaf else { unreachable!("it was loaded") };
+                    let span = span(bytes, len, &ranks)?;
+                    leaf.splice(Splice { span, bytes: Vec::new() });
+                    len - count
                 }
                 None => return Ok(()),
             },
@@ -371,14 +371,17 @@ impl<'c, 'v, 'a> Walk<'c, 'v, 'a> {
         &mut self,
         subtree: &mut Subtree<'v>,
         place: Place,
-        (new, len): (Vec<u8>, usize),
+        (splice, len): (Splice, usize),
     ) -> Result<Siblings<'v>> {
-        let Some(TreeNode::Leaf(old)) = &mut subtree.node else { unreachable!("it was loaded") };
-        if new.len() < LEAF_SIZE_MAX || len <= 1 {
-            (*old, subtree.len) = (new.into(), len);
+        let node = subtree.node.as_mut().expect("it was loaded");
+        let TreeNode::Leaf(old) = node else { unreachable!("it was loaded") };
+        if splice.size_after(old) < LEAF_SIZE_MAX || len <= 1 {
+            node.splice(splice);
+            subtree.len = len;
             self.chunks.release(subtree);
             return Ok(Vec::new());
         }
+        let new = splice.apply(old);
         let may_stay =
             |is_end| subtree.len == 1 || is_end && (1..LEAF_SIZE_MAX).contains(&old.len());
         let stays_first = may_stay(place.is_last) && new.starts_with(old);
@@ -455,6 +458,39 @@ impl<'c, 'v, 'a> Walk<'c, 'v, 'a> {
             branch.decode_all()?;
         }
         Ok(subtree.node.as_ref().and_then(TreeNode::fill_percent).unwrap_or(100))
+    }
+}
+
+/// Like `Tree::find`, for a stored subtree with its length. It decodes and keeps no node.
+fn find_stored<'v, const N: usize>(
+    chunks: &Chunks<'v, '_>,
+    (mut stored, mut len): (Stored<'v>, usize),
+    height: u8,
+    key: &Key<'_, N>,
+) -> Result<(usize, Option<&'v [u8]>)> {
+    let (total, mut rank) = (len, 0);
+    for level in (1..=height).rev() {
+        let before;
+        (before, len, stored) =
+            branch::find_child(chunks.read_node(stored, level)?, key).ok_or_else(damaged)?;
+        rank += before;
+    }
+    if total < rank + len {
+        return Err(damaged());
+    }
+    find_in_leaf((chunks.read_node(stored, 0)?, len), rank, key)
+}
+
+/// Like `Tree::find`, for a leaf with its length, whose first item has this rank.
+fn find_in_leaf<'l, const N: usize>(
+    (mut items, len): (&'l [u8], usize),
+    rank: usize,
+    key: &Key<'_, N>,
+) -> Result<(usize, Option<&'l [u8]>)> {
+    match leaf::seek(&mut items, key)? {
+        (count, true) if count < len => Ok((rank + count, Some(take_item(&mut items)?.1))),
+        (count, false) if count <= len => Ok((rank + count, None)),
+        _ => Err(damaged()),
     }
 }
 

@@ -13,10 +13,13 @@ use std::borrow::Cow;
 
 use super::branch::Branch;
 use super::leaf::LEAF_SIZE_MAX;
+use super::splice::Splice;
 
 pub(super) enum TreeNode<'v> {
     /// The encoded items.
     Leaf(Cow<'v, [u8]>),
+    /// A leaf as it is stored, and its one change. `Chunks::load` turns it into a `Leaf`.
+    SplicedLeaf(&'v [u8], Splice),
     Branch(Branch<'v>),
 }
 
@@ -53,8 +56,20 @@ impl<'v> TreeNode<'v> {
     pub(super) fn fill_percent(&self) -> Option<usize> {
         match self {
             TreeNode::Leaf(bytes) => Some(100 * bytes.len() / LEAF_SIZE_MAX),
+            TreeNode::SplicedLeaf(old, splice) => {
+                Some(100 * splice.size_after(old) / LEAF_SIZE_MAX)
+            }
             TreeNode::Branch(branch) => branch.fill_percent(),
         }
+    }
+
+    /// Changes a `Leaf`. Its stored bytes are copied only if they are needed again.
+    pub(super) fn splice(&mut self, splice: Splice) {
+        *self = match self {
+            TreeNode::Leaf(Cow::Borrowed(old)) => TreeNode::SplicedLeaf(old, splice),
+            TreeNode::Leaf(Cow::Owned(old)) => TreeNode::Leaf(splice.apply(old).into()),
+            _ => unreachable!("a leaf is loaded before it is changed"),
+        };
     }
 
     /// Appends the next node of the same level. It must be loaded, and a branch decoded.
@@ -89,15 +104,26 @@ impl<'v> Subtree<'v> {
     }
 
     pub(super) fn encode(&self, stored: Stored<'_>, target: &mut Vec<u8>) {
-        let (link, bytes) = match stored {
-            Stored::Chunk(number) => (number << 1 | 1, &[][..]),
-            Stored::Inline(bytes) => ((bytes.len() as u64) << 1, bytes),
-            Stored::Run(bytes) => return target.extend_from_slice(bytes),
-        };
+        match stored {
+            Stored::Chunk(number) => self.encode_head(number << 1 | 1, target),
+            Stored::Inline(bytes) => {
+                self.encode_inline_head(bytes.len(), target);
+                target.extend_from_slice(bytes);
+            }
+            Stored::Run(bytes) => target.extend_from_slice(bytes),
+        }
+    }
+
+    /// Appends what precedes a node of `size` bytes that is stored in its parent.
+    pub(super) fn encode_inline_head(&self, size: usize, target: &mut Vec<u8>) {
+        self.encode_head((size as u64) << 1, target);
+        target.reserve(size);
+    }
+
+    fn encode_head(&self, link: u64, target: &mut Vec<u8>) {
         put_sized(&self.separator, target);
         put_number(self.len as u64, target);
         put_number(link, target);
-        target.extend_from_slice(bytes);
     }
 }
 
@@ -108,8 +134,12 @@ impl Default for Subtree<'_> {
 }
 
 #[inline]
-pub(super) fn put_number(number: u64, target: &mut Vec<u8>) {
-    prost::encoding::encode_varint(number, target);
+pub(super) fn put_number(mut number: u64, target: &mut Vec<u8>) {
+    while 0x80 <= number {
+        target.push(number as u8 | 0x80);
+        number >>= 7;
+    }
+    target.push(number as u8);
 }
 
 #[inline(always)]

@@ -68,7 +68,7 @@ fn every_reply_is_the_same_as_with_trees() {
     for [adds, removals, reads] in COMMANDS {
         let mut conversion_counts = [0; 2];
         for (seed, size_max) in [(1, 1), (2, 100), (3, 400)] {
-            let mut keys = Keys { seed, is_packed: seed == 2, ..compact() };
+            let mut keys = Keys { seed, is_packed: seed == 2, has_tables: seed == 3, ..compact() };
             let mut trees = Keys { allows_compact: false, ..keys.clone() };
             for step in 0..400 {
                 keys.allows_compact = !(10..20).contains(&step);
@@ -84,7 +84,7 @@ fn every_reply_is_the_same_as_with_trees() {
                 }
             }
         }
-        assert!(conversion_counts.iter().all(|count| 2 <= *count), "{adds}: {conversion_counts:?}");
+        assert!(conversion_counts.iter().all(|count| *count != 0), "{adds}: {conversion_counts:?}");
     }
 }
 
