@@ -361,9 +361,6 @@ impl Engine {
                 Some((span, incarnation)) => {
                     let key = self.keyring.key(segment, Some(incarnation)).cloned();
                     self.reads.add(ticket, (target, span), incarnation, key);
-                    if self.reads.has_batch() && !self.failed {
-                        self.submit_reads();
-                    }
                 }
                 None => {
                     let error = target.damaged("the location is outside the log".to_owned());
@@ -466,7 +463,8 @@ impl Engine {
         self.purposes.push((ticket, purpose));
     }
 
-    fn submit_reads(&mut self) {
+    /// Submits I/O in priority order: foreground reads, commits, background work.
+    fn start_work(&mut self) {
         while let Some((read, operation)) = self.reads.next() {
             let size = read.span.size as usize;
             let ticket = self.disk_io.submit(operation);
@@ -474,11 +472,6 @@ impl Engine {
             self.scans.count_overtaking_read(size);
             self.status.device_reads += 1;
         }
-    }
-
-    /// Submits I/O in priority order: foreground reads, commits, background work.
-    fn start_work(&mut self) {
-        self.submit_reads();
         for kind in [StreamKind::Main, StreamKind::Cold] {
             if let Some(segment) = self.stream(kind).write_buffer.ready() {
                 self.start_group(kind, segment);

@@ -15,10 +15,6 @@ use crate::{ApproximateLocation, Location};
 /// Size of reusable read buffers, in bytes. A record smaller than a block spans at most two blocks.
 const SPARE_SIZE: usize = 2 * BLOCK_SIZE;
 
-/// This many reads are submitted at once, without waiting for the next poll of the engine. The device then works while
-/// the caller prepares further reads, and the disk thread is still woken only once for several.
-const BATCH_LEN: usize = 8;
-
 // The granule in which a record starts never overlaps the chunk header.
 const _: () = assert!(CHUNK_HEADER_SIZE.is_multiple_of(GRANULE_SIZE as usize));
 
@@ -132,10 +128,6 @@ impl Reads {
         key: Option<Rc<DataKey>>,
     ) {
         self.waiting.push_back(Read { ticket, target, span, incarnation, key, retried: false });
-    }
-
-    pub(super) fn has_batch(&self) -> bool {
-        BATCH_LEN <= self.waiting.len()
     }
 
     /// Returns whether the read load is low enough for background scans.

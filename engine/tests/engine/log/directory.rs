@@ -1,8 +1,10 @@
 //! Tests of the production disk backends on a real directory.
 
+use std::cell::RefCell;
 use std::fs;
 use std::io::Write;
 use std::path::{Path, PathBuf};
+use std::rc::Rc;
 use std::task::{Context, Waker};
 use std::thread;
 use std::time::Duration;
@@ -135,6 +137,58 @@ fn check_backend(backend: Backend, name: &str) {
         });
         assert_eq!(replayed.0.len(), payloads.len());
     }
+}
+
+/// Records the size of each commit to a segment.
+struct Recording(Box<dyn Disk>, Rc<RefCell<Vec<usize>>>);
+
+impl Disk for Recording {
+    fn areas(&mut self) -> std::io::Result<Vec<(Area, u64)>> {
+        self.0.areas()
+    }
+
+    fn submit(&mut self, ticket: Ticket, operation: Operation) {
+        if let Operation::Commit { area: Area::Segment(_), buffer, .. } = &operation {
+            self.1.borrow_mut().push(buffer.len());
+        }
+        self.0.submit(ticket, operation);
+    }
+
+    fn poll(&mut self, context: &mut Context<'_>, completions: &mut Vec<Completion>) -> Poll<()> {
+        self.0.poll(context, completions)
+    }
+
+    fn name(&self) -> &'static str {
+        self.0.name()
+    }
+
+    fn has_slow_first_writes(&self) -> bool {
+        self.0.has_slow_first_writes()
+    }
+}
+
+#[test]
+fn only_small_commits_are_padded() {
+    let (dir, recorded) = (TempDir::new("padding"), Rc::new(RefCell::default()));
+    let disk = Box::new(Recording(open_disk(&dir.0).unwrap(), Rc::clone(&recorded)));
+    let options = Options { compress: false, ..options() };
+    block_on(async {
+        let mut engine = Engine::create(disk, options, identity()).await.unwrap();
+        recorded.take();
+        for position in 0..80 {
+            let payload = vec![7; if position < 70 { 100 } else { 60_000 }];
+            let (sequence, _) = engine.append(&record(position, &payload)).unwrap();
+            while engine.durable() < sequence {
+                next(&mut engine).await;
+            }
+        }
+        let blocks = Vec::from_iter(recorded.take().iter().map(|size| size / BLOCK_SIZE));
+        assert_eq!(blocks, [&[64][..], &[1; 63], &[64], &[1; 5], &[15; 10]].concat());
+        engine.close().await.unwrap();
+    });
+    let mut replayed = Replayed::default();
+    block_on(Engine::open(open_disk(&dir.0).unwrap(), self::options(), &mut replayed)).unwrap();
+    assert_eq!(replayed.0.len(), 80);
 }
 
 /// Submits all operations at once, every third as background I/O.
