@@ -196,6 +196,9 @@ impl Target {
             let name = if keyspace == 0 { "default" } else { "cache" };
             command.arg("--set").arg(format!("keyspaces.{name}.memory_max={mib}MiB"));
         }
+        if self.place.is_routed {
+            command.args(["--mode", "redirect"]);
+        }
         for setting in &arguments.settings {
             command.arg("--set").arg(setting);
         }

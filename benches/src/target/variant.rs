@@ -106,9 +106,7 @@ impl Target {
         if variant.grpc {
             arguments.settings.push(format!("listen.http={}", loopback(port + HTTP_PORT_OFFSET)));
         }
-        if variant.routed {
-            arguments.settings.push("cluster.mode=redirect".to_owned());
-        }
+        self.place.is_routed = variant.routed;
         if variant.threads {
             arguments.settings.insert(0, "listen.io_threads=1".to_owned());
         }
@@ -134,7 +132,6 @@ impl Target {
 
     /// Directs the load of a running target to the variant's protocol and user.
     pub(super) fn direct_load(&mut self, variant: Variant) -> Result<(), BenchError> {
-        self.place.is_routed = variant.routed;
         if variant.auth {
             self.create_user(self.place.addresses[0])?;
         }
