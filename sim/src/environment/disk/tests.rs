@@ -353,13 +353,14 @@ fn an_overwrite_by_the_same_incarnation_panics() {
     let mut state = Drive::new(&Random::new(1, "disk")).0;
     let state = Rc::get_mut(&mut state).unwrap().get_mut();
     let chunk = |incarnation: u8, fill: u8| {
-        let mut bytes = vec![fill; 2 * BLOCK_SIZE];
-        bytes[..BLOCK_SIZE].fill(0);
+        let mut bytes = Buffer::zeroed(2 * BLOCK_SIZE);
+        bytes[BLOCK_SIZE..].fill(fill);
         bytes[INCARNATION_AT] = incarnation;
         bytes
     };
-    let mut write =
-        |area, offset, bytes: &[u8]| state.check_overwrite(area, offset, bytes, &to_blocks(bytes));
+    let mut write = |area, offset, bytes: &Buffer| {
+        state.check_overwrite(area, offset, bytes, &to_blocks(bytes))
+    };
     write(Area::Super, 0, &chunk(6, 1));
     write(Area::Super, 0, &chunk(6, 2));
     write(Area::Segment(1), 0, &chunk(6, 1));
