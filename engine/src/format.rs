@@ -7,7 +7,7 @@
 //!                        chunk = header (128 bytes) │ records │ zeros up to a multiple of 4096
 //! ```
 //!
-//! A new segment is zero-filled, and no offset in it is written twice. After a power loss, each
+//! A new segment reads as zeros, and no offset in it gets data twice. After a power loss, each
 //! 512-byte sector therefore holds either the written data or zeros, and any other content is
 //! corruption. A *recycled* segment (a released file reused under a new number) gives a weaker
 //! guarantee: unwritten sectors may hold old data, so corruption can be detected only in records

@@ -2,7 +2,7 @@
 //!
 //! There are five threads: two for reads, one for writes and flushes, one for background I/O and
 //! one for directory changes. A read thus never waits for a flush, and a commit never waits for
-//! compaction or for zero-filling a new segment.
+//! compaction or for allocating a new segment.
 
 use std::fs::File;
 use std::io;
