@@ -178,13 +178,27 @@ impl BlockingPop {
 
     /// Returns a pop or an `XREADGROUP` for one of its keys alone.
     pub(crate) fn for_key(&self, key: &Bytes) -> OwnedInvocation {
-        let (all, key) = (self.command.arguments(), key.clone());
+        self.for_keys(std::slice::from_ref(key))
+    }
+
+    /// Returns a pop for one of its keys and the earlier ones of the same hash slot, if there are any.
+    pub(crate) fn up_to_key(&self, index: usize) -> Option<OwnedInvocation> {
+        let slot = slots::slot(&self.keys[index]);
+        let keys = self.keys[..=index].iter().filter(|key| slots::slot(key) == slot);
+        let keys = Vec::from_iter(keys.cloned());
+        (1 < keys.len() && self.wanted.kind() != Kind::Stream).then(|| self.for_keys(&keys))
+    }
+
+    fn for_keys(&self, keys: &[Bytes]) -> OwnedInvocation {
+        let (all, count) = (self.command.arguments(), self.keys.len());
         let arguments = match self.row.spec().key_count_index {
-            Some(_) => [&all[..2], &["1".into(), key], &all[3 + self.keys.len()..]].concat(),
-            None if self.row.spec().has_stream_keys => {
-                [&all[..all.len() - 2 * self.keys.len()], &[key, ">".into()]].concat()
+            Some(_) => {
+                [&all[..2], &[keys.len().to_string().into()], keys, &all[3 + count..]].concat()
             }
-            None => [&all[..1], &[key], &all[1 + self.keys.len()..]].concat(),
+            None if self.row.spec().has_stream_keys => {
+                [&all[..all.len() - 2 * count], keys, &vec![">".into(); keys.len()]].concat()
+            }
+            None => [&all[..1], keys, &all[1 + count..]].concat(),
         };
         self.command.borrowed().with_arguments(OwnedCommand { arguments })
     }

@@ -135,7 +135,8 @@ impl Blocked<'_> {
         is_first: bool,
         is_last: bool,
     ) -> Step<bool> {
-        let Status { is_complete, granted, unknown, .. } = self.settle(place, is_last).await?;
+        let Status { is_complete, granted, unknown, contended, .. } =
+            self.settle(place, is_last).await?;
         // The first `XREADGROUP` creates its consumer, and reads from all streams.
         let is_stream = self.pop.wanted.kind() == Kind::Stream;
         let reads_all = is_stream && granted.is_some();
@@ -148,16 +149,31 @@ impl Blocked<'_> {
             if reply.is_error() {
                 return Err(reply);
             }
-        } else if let Some(key) = granted.and_then(|it| self.pop.keys.get(it as usize)) {
+        } else if let Some(index) =
+            granted.map(|it| it as usize).filter(|it| *it < self.pop.keys.len())
+        {
             let is_passing = |it: ErrorKind| {
                 !is_first && !is_last && it.is_transient() && it.outcome() == Outcome::NotApplied
             };
-            match self.try_pop(&self.pop.for_key(key)).await {
+            match self.pop_granted(index, precedes(contended, granted)).await {
                 Err(error) if error.error_kind().is_some_and(is_passing) => (),
                 result => result?,
             }
         }
         Ok(granted.is_some())
+    }
+
+    /// An earlier key may have got an element since it was queried, and has priority unless other clients have
+    /// grants for its elements.
+    async fn pop_granted(&self, index: usize, is_contended: bool) -> Step {
+        if let Some(command) = self.pop.up_to_key(index).filter(|_| !is_contended) {
+            match self.try_pop(&command).await {
+                // A blocked client ignores a key that gets another type.
+                Err(error) if error.error_kind() == Some(ErrorKind::WrongType) => (),
+                result => return result,
+            }
+        }
+        self.try_pop(&self.pop.for_key(&self.pop.keys[index])).await
     }
 
     /// Queries until the keys before the granted one were empty after that grant. Before a timeout, all must be.
