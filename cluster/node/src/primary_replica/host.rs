@@ -102,13 +102,17 @@ impl Host {
     /// learn. Returns the copies to save.
     pub(crate) fn prepare_save(&self) -> SavedCopies {
         self.refresh();
+        let saved = self.core.borrow().saved_copies();
         for keyspace in self.keyspaces.borrow().values() {
             for key in keyspace.intents().written_keys() {
-                ProtocolEvent::KeyInDoubt(&key).emit();
-                keyspace.cache().store_mut().remove(slots::slot(&key), &key);
+                let slot = slots::slot(&key);
+                if saved.copies.contains_key(&keyspace.shard_of(slot)) {
+                    ProtocolEvent::KeyInDoubt(&key).emit();
+                }
+                keyspace.cache().store_mut().remove(slot, &key);
             }
         }
-        self.core.borrow().saved_copies()
+        saved
     }
 
     /// Tells the core whose keys have been loaded into the stores.
