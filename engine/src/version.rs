@@ -8,13 +8,21 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
+use self::cell::Cell;
 pub use self::clock::{HybridClock, Timestamp};
+use self::elements::Elements;
 pub use self::vector::{Dot, VersionVector};
 
+mod cell;
 mod clock;
 mod codec;
+mod elements;
+mod page;
+mod parts;
 #[cfg(test)]
 mod tests;
+#[doc(hidden)]
+pub mod typed;
 mod vector;
 
 /// An expired value of up to this many bytes is not worth a write to discard it.
@@ -43,6 +51,11 @@ pub struct VersionSet {
     siblings: Vec<Sibling>,
     /// When the expiry time of a sibling was last changed. The latest change wins a merge.
     renewals: BTreeMap<Dot, Timestamp>,
+    /// The siblings that stand for changes of `counter` and `elements`, each with the time at which the key was
+    /// created as far as it knows, in Unix milliseconds. See `typed`.
+    edits: BTreeMap<Dot, u64>,
+    counter: Cell,
+    elements: Elements,
 }
 
 impl Sibling {
@@ -90,10 +103,11 @@ impl VersionSet {
     pub fn write(&mut self, replaced: &VersionVector, sibling: Sibling) {
         self.siblings.retain(|old| !replaced.contains(old.dot));
         self.renewals.retain(|dot, _| !replaced.contains(*dot));
+        if !self.is_plain() {
+            self.remove_entries(replaced, sibling.dot);
+        }
         self.context.join(replaced);
-        self.context.insert(sibling.dot);
-        self.siblings.push(sibling);
-        self.siblings.sort_by_key(|sibling| sibling.dot);
+        self.add_sibling(sibling);
     }
 
     /// Changes the expiry time of the siblings that have a value at `now_ms`. They keep their dots and
@@ -129,6 +143,18 @@ impl VersionSet {
     /// A discarded value returns from a copy that still has it, because the replica that discarded
     /// it may have missed a renewal or had a wrong clock.
     pub fn merge(&mut self, other: &VersionSet) {
+        self.merge_elements(other);
+        self.merge_without_elements(other);
+    }
+
+    /// Replaces each value with an empty one, for a listing of keys.
+    #[must_use]
+    pub fn without_values(mut self) -> VersionSet {
+        self.siblings.iter_mut().filter_map(|it| it.value.as_mut()).for_each(Bytes::clear);
+        if self.elements.is_empty() { self } else { self.abridged() }
+    }
+
+    fn merge_without_elements(&mut self, other: &VersionSet) {
         self.siblings.retain(|it| !other.context.contains(it.dot) || other.find(it.dot).is_ok());
         self.renewals.retain(|dot, _| !other.context.contains(*dot) || other.find(*dot).is_ok());
         for theirs in &other.siblings {
@@ -143,14 +169,18 @@ impl VersionSet {
             }
             self.renewals.extend(other.renewals.get_key_value(&theirs.dot));
         }
+        if !self.is_plain() || !other.is_plain() {
+            self.edits.extend(&other.edits);
+            self.edits.retain(|dot, _| self.siblings.iter().any(|sibling| sibling.dot == *dot));
+            self.counter.merge(&self.context, &other.counter, &other.context);
+        }
         self.context.join(&other.context);
     }
 
-    /// Replaces each value with an empty one, for a listing of keys.
-    #[must_use]
-    pub fn without_values(mut self) -> VersionSet {
-        self.siblings.iter_mut().filter_map(|it| it.value.as_mut()).for_each(Bytes::clear);
-        self
+    fn add_sibling(&mut self, sibling: Sibling) {
+        self.context.insert(sibling.dot);
+        self.siblings.push(sibling);
+        self.siblings.sort_by_key(|sibling| sibling.dot);
     }
 
     fn find(&self, dot: Dot) -> Result<usize, usize> {
