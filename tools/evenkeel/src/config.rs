@@ -129,6 +129,8 @@ pub(crate) struct Cluster {
     #[serde(deserialize_with = "value::milliseconds")]
     pub request_timeout_ms: u64,
     #[serde(deserialize_with = "value::milliseconds")]
+    pub failure_timeout_ms: u64,
+    #[serde(deserialize_with = "value::milliseconds")]
     pub replica_staleness_ms_max: u64,
 }
 
@@ -490,6 +492,10 @@ impl Config {
         })?;
         ensure((1..=3_600_000).contains(request_timeout_ms), || {
             format!("`cluster.request_timeout_ms` is {request_timeout_ms}, must be 1 to 3600000")
+        })?;
+        let failure_ms = self.cluster.failure_timeout_ms;
+        ensure((250..=5_000).contains(&failure_ms), || {
+            format!("`cluster.failure_timeout_ms` is {failure_ms}, must be 250 to 5000")
         })?;
         ensure(*replica_staleness_ms_max <= STALENESS_MS_MAX, || {
             format!(

@@ -10,6 +10,8 @@ use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::time::Duration;
 
+use evenkeel_core::consensus::Micros;
+use evenkeel_core::paxos::timing::Timing;
 use evenkeel_engine::EngineError;
 use evenkeel_engine::disk::{open_disk, open_disk_with};
 use evenkeel_engine::flash::{self, discard};
@@ -391,7 +393,8 @@ fn node_config(config: &Config, encryption: Option<Encryption>) -> NodeConfig {
         cache_eviction: config.keyspaces.cache.eviction.policy().eviction(),
         cache_ttl_jitter_percent: config.keyspaces.cache.ttl_jitter_percent,
         cache_ordered: config.keyspaces.cache.ordered,
-        timing: Default::default(),
+        timing: Timing::default()
+            .with_failure_timeout(Micros(config.cluster.failure_timeout_ms * 1_000)),
         engine: evenkeel_engine::Options {
             serve_with_holes: config.storage.serve_with_holes,
             log_size_max: config.storage.disk_bytes_max.0,

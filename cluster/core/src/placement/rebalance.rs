@@ -71,6 +71,8 @@ pub struct Step {
     pub unreadable: usize,
     /// The number of shards that should move, but for which no node is ready.
     pub unplaced: usize,
+    /// The number of multi-master shards that keep a replica in a zone which may only be cut off.
+    pub kept_in_zone: usize,
     /// The members that are down and have replicas.
     pub down: Vec<ReplicaId>,
     /// Whether nothing is done, because so many members are down that the cause is probably
@@ -149,9 +151,12 @@ fn plan_repairs(view: &View<'_>, step: &mut Step) {
             entry.map_or_else(|| Layout::of_default(map), |it| Layout::of_keyspace(map, it));
         for (number, shard) in shards.iter().enumerate().filter(|it| has_loss(it.1)) {
             Probe::ShardUnreadable.reach_if(|| !shard.is_readable);
+            let (kept, replaced): (Vec<_>, Vec<_>) =
+                view.to_replace(shard).partition(|node| view.may_serve_its_zone(shard, *node));
+            step.kept_in_zone += usize::from(!kept.is_empty());
             if !shard.is_readable {
                 step.unreadable += 1;
-            } else if !view.to_replace(shard).all(|it| planner.replace(&mut layout, number, it)) {
+            } else if !replaced.into_iter().all(|it| planner.replace(&mut layout, number, it)) {
                 step.unplaced += 1;
             }
         }

@@ -148,7 +148,7 @@ impl Leases {
     /// have expired by then.
     pub(super) fn failure_timeout(&self) -> Micros {
         let lease = duration(&self.timing).0;
-        Micros(lease + lease / 10)
+        self.timing.scale(Micros(lease + lease / 10))
     }
 
     /// Returns for how long a copy is worth a delay of the shard's requests.

@@ -50,7 +50,7 @@ impl Gossip {
         self.failing.borrow().get(&node).copied().unwrap_or(Liveness::Alive)
     }
 
-    /// Call it once in each `TICK`.
+    /// Call it once in each `TICK`, or less often to lengthen all its timeouts.
     pub(crate) fn tick(&self, map: &PlacementMap) {
         let (own, mut detector) = (self.peers.replica(), self.detector.borrow_mut());
         let others = map.nodes().iter().filter(|node| node.replica != own);

@@ -156,6 +156,7 @@ impl SettingsReports {
         let own = [
             ("cluster.mode", mode.to_owned()),
             ("cluster.request_timeout_ms", config.request_timeout.as_millis().to_string()),
+            ("cluster.failure_timeout_ms", (config.timing.election_min.0 / 1_000).to_string()),
             ("cluster.replica_staleness_ms_max", staleness_ms.to_string()),
             (
                 "keyspaces.default.memory_max",

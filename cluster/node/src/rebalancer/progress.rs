@@ -28,7 +28,7 @@ pub(super) fn describe(
         _ if step.down.is_empty() => step.unplaced,
         _ => step.unreadable + step.unplaced,
     };
-    progress.blocked = blocked as u64;
+    progress.blocked = (blocked + step.kept_in_zone) as u64;
     progress.pending = (step.pending + step.unreadable + step.unplaced - blocked) as u64;
     if !map.catalog().rebalancing().is_paused {
         progress.moving += step.moves.len() as u64;
@@ -64,6 +64,14 @@ fn explain(
             Waiting,
             format!(
                 "{seconds} s are left for {awaited} to return before replicas are restored elsewhere"
+            ),
+        )
+    } else if step.kept_in_zone != 0 && step.pending + step.unreadable + step.unplaced == 0 {
+        let lost = names(map, &lost);
+        (
+            Blocked,
+            format!(
+                "multi-master replicas stay in a zone that may only be cut off: start or reconnect {lost}, or drain those that will not return"
             ),
         )
     } else if step.pending + step.unreadable + step.unplaced == 0 {

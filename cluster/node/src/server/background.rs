@@ -6,6 +6,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use evenkeel_core::consensus::Micros;
 use evenkeel_engine::DamagedRange;
 use evenkeel_runtime as runtime;
 
@@ -40,8 +41,9 @@ impl Node {
     }
 
     async fn run_gossip(self: Rc<Node>) {
+        let tick = self.context.config().timing.scale(Micros(gossip::TICK.as_micros() as u64));
         while !self.context.is_closing() {
-            runtime::next_tick(gossip::TICK).await;
+            runtime::next_tick(Duration::from_micros(tick.0)).await;
             self.gossip.tick(&self.placement.map());
         }
     }

@@ -4,6 +4,7 @@ use alloc::format;
 use alloc::string::{String, ToString};
 
 use super::invalid;
+use crate::consensus::ReplicaId;
 use crate::placement::{MapError, NodeInfo, PlacementMap};
 
 /// The highest weight of a node.
@@ -53,6 +54,12 @@ impl NodeProfile {
 }
 
 impl PlacementMap {
+    /// Returns the zone that a member has published.
+    #[doc(hidden)]
+    pub fn zone_of(&self, node: ReplicaId) -> Option<&str> {
+        self.catalog.profile(&self.node(node)?.name)?.zone.as_deref()
+    }
+
     /// Returns a member's profile, with the defaults for what it has not published.
     pub fn profile_of(&self, node: &NodeInfo) -> NodeProfile {
         let profile = self.catalog.profile(&node.name).cloned().unwrap_or_default();

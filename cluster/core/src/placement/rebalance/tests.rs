@@ -231,3 +231,21 @@ fn a_member_that_lacks_a_link_gets_replicas_but_no_leaders() {
     assert_ne!(model.set(&[5], Ready).run(), 0);
     assert_eq!(model.leader_counts(0)[4], 0);
 }
+
+#[test]
+fn a_silent_zone_keeps_only_the_replicas_that_can_serve_it() {
+    let mut map = cluster(6, |it| (it % 3, it, 1));
+    let options = KeyspaceOptions {
+        consistency: Some(catalog::Consistency::One),
+        ..KeyspaceOptions::default()
+    };
+    let entry = catalog::plan::create(&map, "sites", Mode::MultiMaster, &options).unwrap();
+    let shard_count = entry.shards.len();
+    apply(&mut map, Change::Create(entry)).unwrap();
+    let mut model = Model::of(map);
+    model.set(&[1], Lost).run();
+    assert_eq!(totals(&model.map)[0], 0, "the other node of the zone takes over");
+    model.set(&[4], Lost).run();
+    assert_eq!(totals(&model.map)[3], shard_count as u64);
+    assert_eq!(model.step().kept_in_zone, shard_count);
+}

@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use super::{MemberState, Observed};
 use crate::consensus::{Configuration, ReplicaId};
 use crate::placement::PlacementMap;
-use crate::placement::catalog::{KeyspaceId, Mode, Shard, ShardId};
+use crate::placement::catalog::{Consistency, KeyspaceId, Mode, Shard, ShardId};
 
 pub(super) const DEFAULT_ID: KeyspaceId = KeyspaceId(0);
 
@@ -88,6 +88,22 @@ impl<'a> View<'a> {
             MemberState::Stalled => shard.mode.is_durable() && !shard.holders.contains(node),
             state => state == MemberState::Lost,
         })
+    }
+
+    /// Returns whether a lost replica may still serve its zone: the keyspace takes writes at `one`, each zone has a
+    /// replica of the shard, and this whole zone is silent.
+    pub(super) fn may_serve_its_zone(&self, shard: &ShardView<'_>, node: ReplicaId) -> bool {
+        let entry = self.map.catalog().get(shard.id.keyspace);
+        let zone = self.map.zone_of(node);
+        let has_replica =
+            |zone| shard.replicas.voters.iter().any(|it| self.map.zone_of(*it) == zone);
+        entry.is_some_and(|it| it.mode == Mode::MultiMaster && it.consistency == Consistency::One)
+            && zone.is_some()
+            && !self.map.is_excluded(node)
+            && self.members().all(|member| match self.map.zone_of(member) {
+                other if other == zone => !self.is_up(member),
+                other => has_replica(other),
+            })
     }
 
     fn paxos(&self, id: ShardId, replicas: &'a Configuration) -> ShardView<'a> {
