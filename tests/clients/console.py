@@ -230,8 +230,7 @@ def pages_through_collections_and_deletes_them(page):
         assert not client.exists(key)
 
 
-def creates_and_edits_every_type(page):
-    client = redis.Redis("127.0.0.1", int(RESP_PORT), password=ADMIN_KEY, decode_responses=True, protocol=2)
+def create_and_edit(page, client, kinds):
     dialog, detail = page.get_by_role("dialog"), page.get_by_role("region", name="Selected key")
     for kind, other, read, expected in [
         ("hash", "Field", client.hgetall, {"2": "3"}),
@@ -240,6 +239,8 @@ def creates_and_edits_every_type(page):
         ("zset", "Score", lambda key: client.zrange(key, 0, -1, withscores=True), [("2", 3)]),
         ("stream", "Field", lambda key: [it[1] for it in client.xrange(key)], [{"2": "2"}]),
     ]:
+        if kind not in kinds:
+            continue
         click(page, "Create key")
         fill(dialog, "Key", kind)
         dialog.get_by_label("Type").select_option(kind)
@@ -266,6 +267,14 @@ def creates_and_edits_every_type(page):
         submit(page, "Save")
         assert client.ttl(kind) == -1
 
+
+def connect(number):
+    return redis.Redis("127.0.0.1", int(RESP_PORT), number, ADMIN_KEY, decode_responses=True, protocol=2)
+
+
+def creates_and_edits_every_type(page):
+    client, dialog = connect(0), page.get_by_role("dialog")
+    create_and_edit(page, client, ["hash", "list", "set", "zset", "stream"])
     client.hexpire("hash", 900, "2")
     click(open_key(page, "default", "hash"), "Edit")
     client.hincrby("hash", "2", 1)
@@ -439,6 +448,10 @@ def resolves_siblings(page):
     submit(page, "Keep")
     expect(value_of(detail)).to_have_text(["apples"])
     assert [sibling["value"] for sibling in api("GET", path)["siblings"]] == ["apples"]
+
+
+def creates_and_edits_the_types_that_merge(page):
+    create_and_edit(page, connect(api("GET", "/keyspaces/carts")["number"]), ["hash", "set", "zset"])
 
 
 def drops_a_keyspace_only_after_its_name_is_typed(page):
@@ -709,6 +722,7 @@ STEPS = [
     creates_and_alters_a_keyspace,
     lists_unused_redis_databases_on_request,
     resolves_siblings,
+    creates_and_edits_the_types_that_merge,
     drops_a_keyspace_only_after_its_name_is_typed,
     lists_and_splits_key_ranges,
     groups_the_conditions_of_all_nodes,

@@ -201,6 +201,14 @@ planted_bugs! {
     HintCountsTowardQuorum => "node/hint-counts-toward-quorum",
     /// A quorum read answers before a quorum has its result.
     NoWriteBack => "node/no-write-back",
+    /// An increment of a field or a score assigns its result, so concurrent increments are lost.
+    IncrementAssigns => "node/increment-assigns",
+    /// Adding a member that exists writes nothing, so a concurrent remove undoes it.
+    RepeatedAddIgnored => "node/repeated-add-ignored",
+    /// A replica merges a delta although it has missed an earlier one.
+    DeltaAfterGap => "node/delta-after-gap",
+    /// A delete forgets which increments it has seen, so they return with a concurrent one.
+    ResetPurgedEarly => "node/reset-purged-early",
     /// Anti-entropy skips some hash slots.
     MerkleLeafMissed => "node/merkle-leaf-missed",
     /// During a move only the new replicas count, and the move ends without copying.

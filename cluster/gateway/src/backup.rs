@@ -6,8 +6,12 @@
 
 use bytes::Bytes;
 use evenkeel_node::api::{Mode, SnapshotBegun, is_initial_shared};
+use evenkeel_node::export::append_dump;
 use evenkeel_runtime::{clock, random_u64, yield_now};
-use evenkeel_wire::backup::{Header, Keyspace, Manifest, SIBLINGS_SIZE_MAX, Sibling, Writer};
+use evenkeel_wire::backup::{
+    Entry, Header, Keyspace, Manifest, SIBLINGS_SIZE_MAX, Sibling, Writer,
+};
+use evenkeel_wire::reply::Reply;
 
 use crate::security::audit::quote;
 use crate::security::credentials::accounts::Accounts;
@@ -30,6 +34,28 @@ pub enum Stop<E> {
 /// The result of a step.
 pub type Step<T, E> = Result<T, Stop<E>>;
 
+/// A collection of a multi-master keyspace.
+#[derive(Debug)]
+pub struct Dump {
+    key: Bytes,
+    payload: Bytes,
+    expires_at_ms: u64,
+}
+
+impl Dump {
+    /// Takes the replies to `DUMP` and `PEXPIRETIME`. Returns `None` if the key is gone.
+    pub fn new(key: &Bytes, payload: Reply, expiry: &Reply) -> Option<Dump> {
+        let (Reply::Bulk(payload), &Reply::Integer(expiry @ -1..)) = (payload, expiry) else {
+            return None;
+        };
+        Some(Dump { key: key.clone(), payload, expires_at_ms: expiry.max(0) as u64 })
+    }
+
+    pub(crate) fn size(&self) -> usize {
+        self.payload.len()
+    }
+}
+
 /// The cluster that is read.
 pub trait Source<E> {
     /// Takes a snapshot of a shard.
@@ -47,9 +73,14 @@ pub trait Source<E> {
     /// Returns the next cursor and a page of the keys of a multi-master keyspace.
     async fn scan(&mut self, keyspace: &Keyspace, cursor: u64) -> Step<(u64, Vec<Bytes>), E>;
 
-    /// Returns the siblings, oldest first, of at least the first of the keys.
+    /// Returns the siblings, oldest first, of at least the first of the keys. A collection has none.
     async fn siblings(&mut self, keyspace: &Keyspace, keys: &[Bytes])
     -> Step<Vec<Vec<Sibling>>, E>;
+
+    /// Returns the collections among the keys that `siblings` has just read.
+    fn take_collections(&mut self) -> Vec<Dump> {
+        Vec::new()
+    }
 
     /// Ends the reading of a keyspace.
     fn finish(&mut self, keyspace: &Keyspace) -> Result<(), E>;
@@ -261,6 +292,12 @@ impl<R, W> Stream<'_, R, W> {
                             quote(&key)
                         )));
                     }
+                }
+                for Dump { key, payload, expires_at_ms } in self.source.take_collections() {
+                    let dump = Entry { key: &key, value: &payload, expires_at_ms };
+                    append_dump(&mut parts, &dump).ok_or_else(|| {
+                        Stop::Invalid(format!("a node sent an invalid dump of `{}`", quote(&key)))
+                    })?;
                 }
                 for part in parts {
                     self.append(&part.finish()).await?;

@@ -88,7 +88,7 @@ pub use evenkeel_core::planted::PlantedBug;
 
 /// Reading the keys of a stopped node.
 pub mod export {
-    pub use crate::recovery::export::{Export, LogReport, ShardReport};
+    pub use crate::recovery::export::{Export, LogReport, ShardReport, append_dump};
 }
 
 /// The running node.

@@ -8,6 +8,7 @@ use crate::resp::{Reply, Resp};
 
 mod limits;
 mod ttls;
+mod types;
 
 const KEY_COUNT: usize = 200;
 const FAR_FUTURE_MS: i64 = 4_000_000_000_000;
@@ -90,8 +91,10 @@ fn all_sides_of_a_partition_take_writes_and_converge_after_it_heals() {
     let clients = |name, level| [1, 2, 3].map(|node| connect(cluster.port_of(node), name, level));
     let (mut carts, mut latest) = (clients("carts", "default"), clients("latest", "one"));
     ok(&mut clients("carts", "all")[0], "MSET cart empty gone soon");
+    types::write_before_partition(&mut clients("carts", "all")[0]);
 
     cluster.partition();
+    types::write_in_partition(&mut carts);
     for (node, value) in [(0, "apples"), (1, "bread")] {
         ok(&mut carts[node], &format!("SET cart {value}"));
         ok(&mut latest[node], &format!("SET cart {value}"));
@@ -106,6 +109,7 @@ fn all_sides_of_a_partition_take_writes_and_converge_after_it_heals() {
     for (carts, latest) in carts.iter_mut().zip(&mut latest) {
         wait_until("the node has both siblings", || vget(carts, "cart").1 == ["bread", "apples"]);
         assert_eq!(carts.ask("GET cart"), bulk("bread"));
+        types::wait_until_merged(carts);
         wait_until("the node has the delete", || carts.ask("GET gone") == Reply::Null);
         wait_until("the later write has won", || vget(latest, "cart").1 == ["bread"]);
     }
@@ -188,7 +192,8 @@ fn ttls_work_and_commands_that_need_consensus_are_refused() {
     wait_until("the key has expired", || client.ask("EXISTS brief") == Reply::Integer(0));
     assert_eq!(client.ask("KEYS *"), Reply::Array(vec![bulk("lasting")]));
 
-    for command in ["INCR n", "SET n 1 NX", "APPEND n 1", "WATCH n"] {
+    types::check_ttls_and_refusals(&mut client);
+    for command in ["SET n 1 NX", "APPEND n 1", "WATCH n"] {
         assert_error(&mut client, command, &["ERR", "paxos"]);
     }
     assert_error(&mut client, "VSET n 1 nonsense", &["ERR", "context"]);
@@ -211,6 +216,7 @@ fn ttls_work_and_commands_that_need_consensus_are_refused() {
 fn write_siblings(cluster: &ProxiedCluster) {
     let mut client = connect(cluster.port_of(1), "carts", "all");
     write_all_keys(&mut client);
+    types::write_for_backup(&mut client);
     ok(&mut client, "VSET cart old -");
     ok(&mut client, &format!("VSET cart new - PXAT {FAR_FUTURE_MS}"));
     for (node, letter) in [(1, "a"), (2, "b")] {
@@ -225,6 +231,7 @@ fn write_siblings(cluster: &ProxiedCluster) {
 fn check_siblings(port: u16) {
     let mut client = connect(port, "carts", "quorum");
     assert_has_all_keys(&mut client);
+    types::check_restored(&mut client);
     assert_eq!(vget(&mut client, "cart").1, ["new", "old"]);
     assert_eq!(client.ask("PEXPIRETIME cart"), Reply::Integer(FAR_FUTURE_MS));
     assert_eq!(vget(&mut client, "large").1.len(), 2);
@@ -248,14 +255,19 @@ fn a_backup_and_an_export_restore_settings_siblings_and_ttls() {
     cli(0, port, "keyspace drop carts --force");
     cli(0, port, "keyspace drop sessions --force");
 
-    for flag in ["", " --merge", " --replace"] {
+    // `--merge` keeps a collection that exists, whereas it counts equal siblings as restored.
+    for (flag, count) in
+        [("", "208 of 208"), (" --merge", "204 of 208"), (" --replace", "208 of 208")]
+    {
         let report = cli(0, port, &format!("snapshot restore {file}{flag}"));
-        assert!(report.contains("203 of 203 keys") && !report.contains("warning"), "{report}");
+        assert!(report.contains(count) && !report.contains("warning"), "{report}");
         check_siblings(cluster.port_of(2));
     }
     assert_eq!(cli(0, port, "keyspace list"), settings);
     let mut client = connect(port, "carts", "all");
-    ok(&mut client, "SET cart changed");
+    ok(&mut client, "MSET cart changed items changed");
+    assert_eq!(client.ask("DEL visits"), Reply::Integer(1));
+    assert_eq!(client.ask("SADD visits changed"), Reply::Integer(1));
     cli(0, port, &format!("snapshot restore {file} --merge"));
     assert_eq!(vget(&mut client, "cart").1, ["changed"]);
     cli(0, port, &format!("snapshot restore {file} --replace"));
@@ -265,7 +277,7 @@ fn a_backup_and_an_export_restore_settings_siblings_and_ttls() {
     cluster.kill_node(1);
     let dir = cluster.data_dir(1);
     let report = exits_with(0, run(&["export", dir.to_str().unwrap(), "--to", &file, "--force"]));
-    assert!(report.contains("203 keys") && !report.contains("no complete copy"), "{report}");
+    assert!(report.contains("208 keys") && !report.contains("no complete copy"), "{report}");
     drop(cluster);
     let single = Cluster::start(&temp.path.join("single"), 1);
     cli(0, single.port, &format!("snapshot restore {file}"));

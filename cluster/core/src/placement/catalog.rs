@@ -115,6 +115,9 @@ pub const VERSION_WARM_RESTARTS: u32 = 5;
 /// The first cluster version that stores small collections in the compact encoding.
 #[doc(hidden)]
 pub const VERSION_COMPACT: u32 = 5;
+/// The first cluster version whose multi-master keyspaces have counters, hashes, sets and sorted sets.
+#[doc(hidden)]
+pub const VERSION_MERGING_TYPES: u32 = 5;
 /// The highest cluster version that this release supports.
 pub const VERSION_SUPPORTED: u32 = 5;
 

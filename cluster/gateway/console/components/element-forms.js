@@ -2,8 +2,7 @@
 
 /** @import { Collection, Found } from "../lib/collections.js" */
 import { escapeKey } from "../lib/bytes.js";
-import { removeElement, replaceElement } from "../lib/collections.js";
-import { run } from "../lib/commands.js";
+import { insertElement, removeElement, replaceElement } from "../lib/collections.js";
 import { h } from "../lib/dom.js";
 import { elementEditor, valueEditor } from "./editors.js";
 import { field, input } from "./fields.js";
@@ -13,8 +12,7 @@ import { change } from "./key-forms.js";
 export function addElement(collection) {
   const editor = elementEditor(collection.type);
   const submit = async () => {
-    const [name, ...words] = editor.read();
-    if ((await run(collection.keyspace, [name, collection.key, ...words])) === 0n)
+    if (!(await insertElement(collection, editor.read())))
       throw new Error("this element already exists, so nothing was saved");
   };
   return change(collection, "The element was added.", {

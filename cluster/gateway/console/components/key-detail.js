@@ -112,10 +112,11 @@ function content(signal, keyspace, item, after, position) {
       Size: count(collection.length, "element"),
       Expires: expiry(collection.expiresAtMs),
     });
+    const isMultiMaster = keyspace.replication === "multi-master";
     return [
       summary,
       collection.type === "stream" && consumerGroups(signal, item),
-      collectionView(signal, { ...item, ...collection }, position, after),
+      collectionView(signal, { ...item, ...collection, isMultiMaster }, position, after),
     ];
   }
   if (isInConflict(item)) {

@@ -18,6 +18,7 @@ import { field, input, select } from "./fields.js";
 import { toast } from "./widgets.js";
 
 const TYPES = ["string", "hash", "list", "set", "zset", "stream"];
+const MULTI_MASTER_TYPES = ["string", "hash", "set", "zset"];
 const CONFLICT =
   "the key was changed or deleted after you opened it, so nothing was saved. " +
   "Close this dialog to see its current value";
@@ -30,8 +31,9 @@ const CONFLICT =
 export async function createKey(keyspace, initial, onCreated) {
   const name = input({ required: true, class: "mono", value: initial });
   const [editor, ttl] = [valueEditor(new Uint8Array()), ttlEditor(keyspace, null)];
+  const isMultiMaster = keyspace.replication === "multi-master";
   const [type, body] = [
-    select(TYPES.map((it) => [it, typeName(it)])),
+    select((isMultiMaster ? MULTI_MASTER_TYPES : TYPES).map((it) => [it, typeName(it)])),
     h("div", {}, editor.element),
   ];
   /** @type {ReturnType<typeof elementEditor> | null} */
@@ -45,16 +47,16 @@ export async function createKey(keyspace, initial, onCreated) {
     const exists = new Error("a key of this name already exists, so nothing was saved");
     let item = absentItem(keyspace.name, key);
     if (first) {
-      if (await createCollection({ ...item, type: type.value }, first.read(), await ttl.read()))
-        return;
+      const collection = { ...item, type: type.value, isMultiMaster };
+      if (await createCollection(collection, first.read(), await ttl.read())) return;
       throw exists;
     }
     // A multi-master keyspace has no conditional writes.
-    if (keyspace.replication === "multi-master") {
+    if (isMultiMaster) {
       item = allowsKey("read", keyspace.name, key)
         ? await readItem(keyspace.name, key)
         : { ...item, context: "" };
-      if (item.siblings.some((sibling) => sibling.value)) throw exists;
+      if (item.collection || item.siblings.some((sibling) => sibling.value)) throw exists;
     }
     await writeItem(item, editor.read(), await ttl.read()).catch((error) => {
       throw hasStatus(error, 412) ? exists : error;
@@ -62,7 +64,7 @@ export async function createKey(keyspace, initial, onCreated) {
   };
   const content = [
     field("Key", name, "Write \\xff for a byte and \\\\ for a backslash."),
-    keyspace.replication !== "multi-master" && field("Type", type),
+    field("Type", type),
     body,
     ttl.element,
   ];

@@ -38,7 +38,7 @@ const REPLACE = {
 };
 
 /**
- * @typedef {Pick<Item, "keyspace" | "key"> & {type: string}} Collection
+ * @typedef {Pick<Item, "keyspace" | "key"> & {type: string, isMultiMaster: boolean}} Collection
  * @typedef {CollectionElement & {rank?: number}} Found
  * @typedef {{text: string, isReversed: boolean}} Query
  * @typedef {{elements: Found[], next: string | null}} Page
@@ -136,8 +136,29 @@ async function read({ keyspace, key, type }, isReversed, start, count, signal) {
  * @param {Word[]} command The command that adds an element, without the key.
  * @param {number | null} ttlMs
  */
-export async function createCollection({ keyspace, key }, command, ttlMs) {
-  return (await run(keyspace, ["EVAL", CREATE, 1, key, ttlMs ?? "", ...command])) === 1n;
+export async function createCollection(collection, command, ttlMs) {
+  const { keyspace, key, isMultiMaster } = collection;
+  if (!isMultiMaster)
+    return (await run(keyspace, ["EVAL", CREATE, 1, key, ttlMs ?? "", ...command])) === 1n;
+  if (await run(keyspace, ["EXISTS", key])) return false;
+  await insertElement(collection, command);
+  if (ttlMs !== null) await run(keyspace, ["PEXPIRE", key, ttlMs]);
+  return true;
+}
+
+/**
+ * Returns false if the element exists. A multi-master keyspace has neither scripts nor conditional writes, so
+ * there a read precedes each write.
+ * @param {Collection} collection
+ * @param {Word[]} command The command that adds an element, without the key.
+ */
+export async function insertElement({ keyspace, key, type, isMultiMaster }, [name, ...words]) {
+  if (!isMultiMaster || type === "set") return (await run(keyspace, [name, key, ...words])) !== 0n;
+  const [first, second] = words.slice(-2);
+  const read = type === "hash" ? ["HGET", key, first] : ["ZSCORE", key, second];
+  if ((await run(keyspace, read)) !== null) return false;
+  await run(keyspace, [type === "hash" ? "HSET" : "ZADD", key, first, second]);
+  return true;
 }
 
 /**
@@ -146,11 +167,34 @@ export async function createCollection({ keyspace, key }, command, ttlMs) {
  * @param {Found} old
  * @param {Word[]} replacement
  */
-export async function replaceElement({ keyspace, key, type }, old, ...replacement) {
+export async function replaceElement(collection, old, ...replacement) {
+  const { keyspace, key, type, isMultiMaster } = collection;
   const seen = old.score ? [old.value, old.score] : [old.field ?? old.rank ?? "", old.value];
   const script = `${REPLACE[/** @type {keyof typeof REPLACE} */ (type)]} return 1`;
-  if ((await run(keyspace, ["EVAL", script, 1, key, ...seen, ...replacement])) !== 1n)
+  const isReplaced = isMultiMaster
+    ? await replaceWithoutScript(collection, old, replacement[0], replacement.length > 1)
+    : (await run(keyspace, ["EVAL", script, 1, key, ...seen, ...replacement])) === 1n;
+  if (!isReplaced)
     throw new Error("the element was changed or moved after you opened it, so nothing was saved");
+}
+
+/** @type {(it: Collection, old: Found, next: Word, removes: boolean) => Promise<boolean>} */
+async function replaceWithoutScript({ keyspace, key, type }, old, next, removes) {
+  /** @type {(name: string, ...words: Word[]) => Promise<any>} */
+  const ask = (name, ...words) => run(keyspace, [name, key, ...words]);
+  const name = old.field ?? old.value;
+  if (type === "set") {
+    if (!(await ask("SISMEMBER", name))) return false;
+    if (next instanceof Uint8Array && escapeKey(next) === escapeKey(name)) return true;
+    if (!(await ask("SADD", next))) throw new Error("this member exists");
+    await ask("SREM", name);
+    return true;
+  }
+  const current = await ask(type === "hash" ? "HGET" : "ZSCORE", name);
+  if (current === null || escapeKey(current) !== (old.score ?? escapeKey(old.value))) return false;
+  if (removes) await ask(type === "hash" ? "HDEL" : "ZREM", name);
+  else await (type === "hash" ? ask("HSET", name, next) : ask("ZADD", next, name));
+  return true;
 }
 
 /**

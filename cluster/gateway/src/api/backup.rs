@@ -27,7 +27,7 @@ use super::kv::{self, BatchOperation, BatchResult, finish};
 use super::memory::Reservation;
 use super::scan::bulk_strings;
 use super::{ApiError, Call, Caller, Code, Operation, Result};
-use crate::backup::{self, SCAN_COUNT, Sink, Source, Step, Stop};
+use crate::backup::{self, Dump, SCAN_COUNT, Sink, Source, Step, Stop};
 use crate::metrics::requests::Class;
 use crate::security::{Access, Permission};
 
@@ -56,6 +56,7 @@ struct NodeSource {
     keyspaces: Vec<KeyspaceInfo>,
     /// `None` until the response has begun. Only then are steps retried.
     client: Option<Sender>,
+    collections: Vec<Dump>,
 }
 
 /// Sends the file to the client.
@@ -81,8 +82,13 @@ impl Caller {
                 keyspace: Cell::new(None),
                 argument: Cell::default(),
             };
-            let mut source =
-                NodeSource { call: detach(), keyspaces: node.keyspaces(), node, client: None };
+            let mut source = NodeSource {
+                call: detach(),
+                keyspaces: node.keyspaces(),
+                node,
+                client: None,
+                collections: Vec::new(),
+            };
             // These report a lost quorum while the request can still fail as a whole.
             let header = backup::read_header(&mut source).await.map_err(to_error)?;
             let store = &call.shared().security.authenticator.store;
@@ -185,8 +191,14 @@ impl Source<ApiError> for NodeSource {
         keyspace: &Keyspace,
         keys: &[Bytes],
     ) -> Step<Vec<Vec<Sibling>>, ApiError> {
-        let lookups = self.retry(async || self.read_some(keyspace.number, keys).await).await?;
-        Ok(lookups.into_iter().map(siblings_of).collect())
+        let siblings;
+        (siblings, self.collections) =
+            self.retry(async || self.read_some(keyspace.number, keys).await).await?;
+        Ok(siblings)
+    }
+
+    fn take_collections(&mut self) -> Vec<Dump> {
+        std::mem::take(&mut self.collections)
     }
 
     /// The requests name the keyspace by its number, which a new keyspace can take over.
@@ -203,18 +215,30 @@ impl Source<ApiError> for NodeSource {
 
 impl NodeSource {
     /// Reads the first of the keys, as many as fit in memory and at least one.
-    async fn read_some(&self, keyspace: u8, keys: &[Bytes]) -> Result<Vec<kv::Lookup>> {
+    async fn read_some(
+        &self,
+        keyspace: u8,
+        keys: &[Bytes],
+    ) -> Result<(Vec<Vec<Sibling>>, Vec<Dump>)> {
         let gets = keys.iter().map(|key| Ok(BatchOperation::Get { key: key.clone() })).collect();
-        let mut lookups = Vec::new();
-        for result in self.call.run_all(keyspace, gets).await {
+        let (mut siblings, mut collections, mut size) = (Vec::new(), Vec::new(), 0);
+        for (key, result) in keys.iter().zip(self.call.run_all(keyspace, gets).await) {
             match result {
-                Ok(BatchResult::Get(lookup)) => lookups.push(lookup),
+                Ok(BatchResult::Get(lookup)) => siblings.push(siblings_of(lookup)),
                 Ok(_) => unreachable!("a result has the kind of its operation"),
-                Err(error) if lookups.is_empty() => return Err(error),
+                Err(error) if error.is_wrong_type() && size < BODY_SIZE_MAX => {
+                    let payload = self.call.read(keyspace, "dump", key, &[]).await?;
+                    let expiry = self.call.read(keyspace, "pexpiretime", key, &[]).await?;
+                    let dump = Dump::new(key, payload, &expiry);
+                    size += dump.as_ref().map_or(0, Dump::size);
+                    collections.extend(dump);
+                    siblings.push(Vec::new());
+                }
+                Err(error) if siblings.is_empty() => return Err(error),
                 Err(_) => break,
             }
         }
-        Ok(lookups)
+        Ok((siblings, collections))
     }
 
     /// Repeats a step that changes nothing while its error is transient and the client waits.

@@ -4,7 +4,6 @@
 //! the name of the type, a dot, and a scan cursor, a rank or the id of an entry.
 
 use bytes::Bytes;
-use evenkeel_node::api::Mode;
 use evenkeel_node::command::scan;
 use evenkeel_wire::reply::Reply;
 
@@ -62,17 +61,12 @@ impl Caller {
     ) -> impl Future<Output = Result<Option<Page>>> + Send {
         self.call(Operation { name: "elements", class: Class::Read }, async move |call| {
             let keyspace = call.keyspace(keyspace)?;
-            let node = call.authorize(Access::Key(Permission::Read, keyspace, &key))?;
+            call.authorize(Access::Key(Permission::Read, keyspace, &key))?;
             call.argument.set(key.clone());
             BatchOperation::Get { key: key.clone() }
                 .validate(call.shared().limits().bulk_size_max)?;
             let limit = check_limit(limit)? as u64;
             call.observe(call.operation, keyspace, &key);
-            if node.keyspace_mode(keyspace) == Some(Mode::MultiMaster) {
-                return Err(
-                    Code::FailedPrecondition.error("a multi-master keyspace has only strings")
-                );
-            }
             let Some(metadata) = call.metadata(keyspace, &key).await? else { return Ok(None) };
             let page =
                 Reader { call, keyspace, key: &key, metadata }.page(&page_token, limit).await;

@@ -86,7 +86,7 @@ pub(super) fn routes() -> OpenApiRouter {
     params(KeyPath, ElementsQuery),
     responses(
         (status = 200, description = "One page.", body = ElementPage),
-        (status = 409, description = "`failed_precondition`: the key holds a string, or the keyspace is multi-master."),
+        (status = 409, description = "`failed_precondition`: the key holds a string."),
     ),
 )]
 async fn list_elements(

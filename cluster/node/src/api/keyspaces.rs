@@ -26,6 +26,11 @@ pub mod keyspace_limits {
 
     /// Maximum size of a value in a multi-master keyspace, in bytes.
     pub const MULTI_MASTER_VALUE_SIZE_MAX: usize = 120 * 1024;
+    /// The size to which a write may grow a collection in a multi-master keyspace, in bytes with its metadata.
+    #[doc(hidden)]
+    pub const MULTI_MASTER_COLLECTION_SIZE_MAX: usize = 2 * 1024 * 1024;
+    /// The same for a restore, and for the concurrent writes of all replicas together.
+    pub(crate) const MULTI_MASTER_RESTORED_SIZE_MAX: usize = 10 * 1024 * 1024;
 }
 
 /// A change to the keyspaces of a cluster.

@@ -17,8 +17,8 @@ pub use self::compat::{
     Access, Outcome, Write, access, check_limits, evaluate, is_use, key_permissions, keys,
 };
 pub use self::handlers::all_keys::AllKeys;
-pub(crate) use self::handlers::leases;
 pub use self::handlers::restore;
+pub(crate) use self::handlers::{leases, number};
 pub use self::invocation::{Invocation, OwnedInvocation};
 pub use self::transaction::Statement;
 pub use crate::evaluation::{Chunking, REPLY_SIZE_MAX, STRING_SIZE_MAX, Seen, View};

@@ -119,10 +119,17 @@ pub(crate) fn decode_owner(key: &[u8]) -> Option<(&[u8], u64)> {
     rest.split_last_chunk().map(|(root, id)| (root, u64::from_le_bytes(*id)))
 }
 
+/// Returns a hash tag that puts a key in this slot.
+pub(crate) fn hash_tag(slot: u16) -> [u8; 4] {
+    let [first, second] = TAGS[usize::from(slot)];
+    [b'{', first, second, b'}']
+}
+
 fn head(slot: u16, kind: u8) -> Vec<u8> {
-    let ([first, second], mut key) = (TAGS[usize::from(slot)], Vec::with_capacity(32));
+    let mut key = Vec::with_capacity(32);
     key.extend_from_slice(PREFIX);
-    key.extend([b'{', first, second, b'}', kind]);
+    key.extend(hash_tag(slot));
+    key.push(kind);
     key
 }
 

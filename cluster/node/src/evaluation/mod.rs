@@ -27,6 +27,9 @@ mod write;
 /// The bit that marks the type of a collection in the compact encoding.
 pub(crate) const COMPACT_MARK: u8 = 0x20;
 
+pub(crate) const WRONG_TYPE: &str =
+    "WRONGTYPE Operation against a key holding the wrong kind of value";
+
 /// The result of a command. The reply may be sent once the writes have taken effect.
 pub(crate) struct Done<'a> {
     pub(crate) reply: Reply,
@@ -158,9 +161,7 @@ impl<'v, 'a> Evaluation<'v, 'a> {
         expected: ValueType,
     ) -> Result<Option<LiveKey<'v>>, EvalError<'a>> {
         match self.lookup(key) {
-            Some(found) if basic_type(found.value_type) != expected => {
-                Err(rejected("WRONGTYPE Operation against a key holding the wrong kind of value"))
-            }
+            Some(found) if basic_type(found.value_type) != expected => Err(rejected(WRONG_TYPE)),
             found => Ok(found),
         }
     }

@@ -13,19 +13,22 @@ use evenkeel_core::placement::slots::SLOT_COUNT;
 use evenkeel_engine::version::VersionSet;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::command::options::Scan;
-use evenkeel_wire::peer::multi_master::{List, Operation, Write};
+use evenkeel_wire::peer::multi_master::{List, Operation};
 use evenkeel_wire::reply::Reply;
 
 use super::anti_entropy::listed;
 use super::commands::partial;
 use super::coordinator::Call;
+use super::replacement::Replacement;
 use super::replica::{HASH_BITS, into_rounds, position, positions, yield_at};
 use super::serve::LISTED_COUNT_MAX;
-use super::{MultiMaster, Result, decode_vector, dropped, encode_vector, is_deleted, malformed};
+use super::typed::outline;
+use super::{MultiMaster, Result, decode_vector, dropped, exists, is_deleted, malformed};
 use crate::cache::no_key_range_error;
 use crate::command::scan::{self, Filter};
 use crate::command::{AllKeys, OwnedInvocation};
 use crate::diagnostics::buggify::batch_limit;
+use crate::evaluation::View;
 use crate::pipeline::PipelineOrder;
 use crate::router::all_keys::{self, ShardReader};
 
@@ -126,8 +129,9 @@ impl MultiMaster {
     ) -> Result<Reply> {
         let (keys, end) = self.live_keys(call, cursor..END, count).await?;
         let mut shown = Vec::new();
-        for (index, key) in keys.into_iter().enumerate() {
-            shown.extend(filter.shows(&key).then_some(key));
+        for (index, (key, versions)) in keys.into_iter().enumerate() {
+            let value_type = || outline(&key, &versions, self.now_ms()).get_typed(&key).1;
+            shown.extend(filter.shows_typed(&key, value_type).then_some(key));
             yield_at(index + 1).await;
         }
         Ok(scan::reply(end % END, shown))
@@ -139,7 +143,7 @@ impl MultiMaster {
             while start < end {
                 let mut keys;
                 (keys, start) = self.live_keys(call, start..end, 16).await?;
-                if let Some(key) = keys.pop() {
+                if let Some((key, _)) = keys.pop_last() {
                     return Ok(Reply::Bulk(key));
                 }
             }
@@ -154,7 +158,7 @@ impl MultiMaster {
             let deletes;
             (deletes, start) =
                 self.list_deletes(call, start).await.map_err(|it| failed(it, has_written))?;
-            for round in into_rounds(deletes, |delete| &delete.key) {
+            for round in into_rounds(deletes, |delete| &delete.write.key) {
                 self.write_all(call, round).await.map_err(|it| failed(it, has_written))?;
                 has_written = true;
             }
@@ -167,34 +171,25 @@ impl MultiMaster {
         self: &Rc<Self>,
         call: Call,
         mut start: u64,
-    ) -> Result<(Vec<Write>, u64)> {
+    ) -> Result<(Vec<Replacement>, u64)> {
         let (mut deletes, mut size) = (Vec::new(), 0);
         while start < END && size < batch_limit(LISTED_SIZE_MAX) {
             let page;
             (page, start) = self.page(call, start..END, u64::MAX).await?;
             for (key, versions) in page {
-                size += size_of::<Write>() + key.len();
-                deletes.push(Write {
-                    key,
-                    context: encode_vector(versions.context()),
-                    replaces_all: true,
-                    after: versions.latest().map_or(0, |sibling| sibling.timestamp.0),
-                    ..Write::default()
-                });
+                let delete = Replacement::of(key, &versions, None, 0);
+                size +=
+                    size_of::<Replacement>() + delete.write.key.len() + delete.write.context.len();
+                deletes.push(delete);
             }
             runtime::yield_now().await;
         }
         Ok((deletes, start))
     }
 
-    /// Returns the keys of a page that have a sibling which `VGET` would show.
-    async fn live_keys(
-        self: &Rc<Self>,
-        call: Call,
-        range: Range<u64>,
-        count: u64,
-    ) -> Result<(Vec<Bytes>, u64)> {
-        let (page, end) = self.page(call, range, count).await?;
+    /// Returns the keys of a page that exist, or have a sibling which `VGET` would show.
+    async fn live_keys(self: &Rc<Self>, call: Call, range: Range<u64>, count: u64) -> Result<Page> {
+        let (mut page, end) = self.page(call, range, count).await?;
         let now_ms = self.now_ms();
         let is_lww = {
             let map = self.placement.map();
@@ -202,11 +197,11 @@ impl MultiMaster {
                 .get(call.keyspace)
                 .is_some_and(|it| it.conflicts == crate::api::Conflicts::Lww)
         };
-        let is_live = |versions: &VersionSet| match is_lww {
-            true => versions.latest().is_some_and(|it| it.value_at(now_ms).is_some()),
+        page.retain(|_, versions| match is_lww || versions.has_edits() {
+            true => exists(versions, now_ms),
             false => versions.siblings().iter().any(|it| it.value_at(now_ms).is_some()),
-        };
-        Ok((page.into_iter().filter(|it| is_live(&it.1)).map(|it| it.0).collect(), end))
+        });
+        Ok((page, end))
     }
 
     /// Lists keys at the start of a range, within one shard.
@@ -219,7 +214,7 @@ impl MultiMaster {
         let call = Call { deadline: self.deadline(), ..call };
         let list = List { start, end, count: count.min(LISTED_COUNT_MAX.into()) as u32 };
         let (_, answers) =
-            self.query(call, (start >> HASH_BITS) as u16, Operation::List(list)).await?;
+            self.query(call, (start >> HASH_BITS) as u16, Operation::List(list).into()).await?;
         let end = answers.iter().map(|(_, list)| list.end).min().filter(|end| start < *end);
         let end = end.ok_or_else(malformed)?;
         let mut copies = Vec::new();

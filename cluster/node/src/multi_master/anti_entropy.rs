@@ -24,8 +24,11 @@ use tokio::sync::Semaphore;
 
 use super::layout::Layout;
 use super::replica::{position, positions};
+use super::rpc::Action;
 use super::serve::LISTED_COUNT_MAX;
-use super::{MultiMaster, Result, decode_vector, digest, join_all, malformed};
+use super::{
+    MultiMaster, Result, WRITTEN_BYTES_MAX, decode_set, decode_vector, digest, join_all, malformed,
+};
 use crate::api::RepairReport;
 use crate::protocol_events::stall_at;
 
@@ -134,10 +137,12 @@ impl MultiMaster {
 }
 
 impl Exchange {
-    async fn ask(&self, side: usize, operation: Operation) -> Result<Response> {
-        let size = Request { operation: Some(operation.clone()), ..Request::default() }.size();
+    async fn ask(&self, side: usize, action: impl Into<Action>) -> Result<Response> {
+        let action: Action = action.into();
+        let operation = if let Action::Basic(basic) = &action { Some(basic.clone()) } else { None };
+        let size = Request { operation, ..Request::default() }.size();
         let deadline = self.node.deadline();
-        let response = self.node.call(self.sides[side], &self.layout, operation, deadline).await?;
+        let response = self.node.call(self.sides[side], &self.layout, action, deadline).await?;
         if self.actors[side].replace(Some(response.actor)).is_some_and(|it| it != response.actor) {
             return Err(ErrorKind::TryAgain.error("a replica has lost data during the repair"));
         }
@@ -161,6 +166,15 @@ impl Exchange {
         }
     }
 
+    /// Returns the encoded versions of a key with all elements.
+    async fn read_whole(&self, side: usize, key: &Bytes) -> Result<Bytes> {
+        let versions = self.ask(side, Operation::Read(key.clone())).await?.versions;
+        if !decode_set(&versions)?.is_abridged() {
+            return Ok(versions);
+        }
+        Ok(self.ask(side, Action::read_whole(key)).await?.versions)
+    }
+
     async fn ask_both(&self, operation: Operation) -> Result<[Response; 2]> {
         let theirs = self.ask(PEER, operation.clone()).await?;
         Ok([self.ask(OWN, operation).await?, theirs])
@@ -173,31 +187,37 @@ impl Exchange {
             start = Some(lists[OWN].end.min(lists[PEER].end))
                 .filter(|it| start < *it)
                 .ok_or_else(malformed)?;
-            let mut digests: BTreeMap<Bytes, u64> = BTreeMap::new();
+            let mut digests: BTreeMap<Bytes, (u64, usize)> = BTreeMap::new();
             for list in &lists {
                 for (key, versions) in listed(list)?.filter(|(key, _)| position(key) < start) {
-                    *digests.entry(key.clone()).or_default() ^= digest(key, &versions);
+                    let (difference, size) = digests.entry(key.clone()).or_default();
+                    *difference ^= digest(key, &versions);
+                    *size += versions.elements_size();
                 }
             }
-            let keys: Vec<Bytes> =
-                digests.into_iter().filter(|it| it.1 != 0).map(|it| it.0).collect();
+            digests.retain(|_, (difference, _)| *difference != 0);
+            let keys = Vec::from_iter(digests);
             for keys in keys.chunks(WINDOW) {
-                let merges = keys.iter().map(|key| Rc::clone(&self).merge_key(key.clone()));
+                let merges = keys
+                    .iter()
+                    .map(|(key, (_, size))| Rc::clone(&self).merge_key(key.clone(), *size));
                 join_all(merges).await.into_iter().collect::<Result<()>>()?;
             }
         }
         Ok(())
     }
 
-    async fn merge_key(self: Rc<Self>, key: Bytes) -> Result<()> {
-        let _permit = self.merges.acquire().await;
+    /// A collection counts as several keys, by the `size` of its elements.
+    async fn merge_key(self: Rc<Self>, key: Bytes, size: usize) -> Result<()> {
+        let weight = size.div_ceil(WRITTEN_BYTES_MAX).clamp(1, WINDOW);
+        let _permit = self.merges.acquire_many(weight as u32).await;
         let merge = |versions, returns_newer| {
             Operation::Merge(Merge { key: key.clone(), versions, returns_newer })
         };
-        let own = self.ask(OWN, Operation::Read(key.clone())).await?.versions;
+        let own = self.read_whole(OWN, &key).await?;
         let newer = match self.offer(PEER, merge(own, true)).await? {
             Some(response) => response.versions,
-            None => self.ask(PEER, Operation::Read(key.clone())).await?.versions,
+            None => self.read_whole(PEER, &key).await?,
         };
         if newer.is_empty() {
             self.count(|report| report.keys_sent += 1);

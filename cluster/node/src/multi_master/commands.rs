@@ -1,44 +1,75 @@
 //! Runs the ordinary data commands: reads their keys, evaluates the command on the latest sibling of
 //! each, and writes new versions that replace what was read. A change of the TTL alone renews what was
-//! read. Keys are independent of each other.
+//! read. Keys are independent of each other. Commands on counters and collections go to `typed`.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use evenkeel_core::placement::catalog::{Consistency, KeyspaceId, VERSION_RENEWALS};
+use evenkeel_core::placement::catalog::{
+    Consistency, KeyspaceId, VERSION_MERGING_TYPES, VERSION_RENEWALS,
+};
 use evenkeel_core::placement::slots;
 use evenkeel_core::planted::PlantedBug;
+use evenkeel_engine::ValueType;
 use evenkeel_engine::version::VersionSet;
+use evenkeel_engine::version::typed::PAGE_SIZE_MAX;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::error::{ErrorKind, Outcome, RequestError};
-use evenkeel_wire::peer::multi_master::Write;
 use evenkeel_wire::reply::Reply;
 
 use super::coordinator::Call;
+use super::replacement::Replacement;
 use super::rpc::RETRY_PAUSE;
+use super::typed::{Plan, Scope, outline};
 use super::{
-    MultiMaster, RESERVED_PREFIX, Result, WRITTEN_BYTES_MAX, dropped, encode_vector, is_deleted,
-    join_all,
+    MultiMaster, RESERVED_PREFIX, Result, WRITTEN_BYTES_MAX, dropped, exists, is_deleted, join_all,
 };
 use crate::api::Execution;
+use crate::api::keyspace_limits::MULTI_MASTER_COLLECTION_SIZE_MAX;
 use crate::command::Invocation;
 use crate::command::properties::{CHANGES_TTL, CONDITIONAL, DELETES, MULTI_MASTER, OVERWRITES};
 use crate::context::{PLACEMENT_GROUP, TtlSettings};
 use crate::evaluation::{Done, REPLY_SIZE_MAX, Seen, Update, View};
 use crate::pipeline::{Caller, Entry, Kind, PipelineOrder};
+use crate::types::detached::DetachedValue;
 
 /// Number of keys of one command that are read or written at one time.
 const WINDOW: usize = 128;
 
 /// The versions of a command's keys.
 pub(super) struct Versions {
-    pub(super) by_key: BTreeMap<Bytes, VersionSet>,
+    by_key: BTreeMap<Bytes, VersionSet>,
+    /// The values of the keys that have edits.
+    outlines: BTreeMap<Bytes, DetachedValue>,
     pub(super) ttls: TtlSettings,
 }
 
+impl Versions {
+    pub(super) fn new(
+        by_key: BTreeMap<Bytes, VersionSet>,
+        ttls: TtlSettings,
+        now_ms: u64,
+    ) -> Versions {
+        let edited = by_key.iter().filter(|(_, versions)| versions.has_edits());
+        let outlines =
+            edited.map(|(key, versions)| (key.clone(), outline(key, versions, now_ms))).collect();
+        Versions { by_key, outlines, ttls }
+    }
+}
+
 impl View for Versions {
+    fn get_typed(&self, key: &[u8]) -> (Seen<'_>, ValueType) {
+        match self.outlines.get(key) {
+            Some(outline) => outline.get_typed(key),
+            None => (self.get(key), ValueType::STRING),
+        }
+    }
+
     fn get(&self, key: &[u8]) -> Seen<'_> {
+        if let Some(outline) = self.outlines.get(key) {
+            return outline.get(key);
+        }
         let latest = self.by_key.get(key).and_then(|versions| match versions.siblings() {
             all @ [_, _, ..] if PlantedBug::OldestSiblingWins.is_planted() => {
                 all.iter().min_by_key(|sibling| sibling.timestamp)
@@ -88,10 +119,8 @@ impl MultiMaster {
         command: &Invocation<'_>,
         order: &PipelineOrder,
     ) -> Execution {
-        if command.has(CONDITIONAL) || !command.has(MULTI_MASTER) {
-            let name = String::from_utf8_lossy(command.arguments.get(0).unwrap_or_default());
-            let options = if command.has(CONDITIONAL) { " with a condition or GET" } else { "" };
-            return Execution::Done(needs_consensus(&(name.to_ascii_uppercase() + options)));
+        if let Some(refusal) = self.refusal(command) {
+            return Execution::Done(refusal);
         }
         let kind = match command.over_all_keys() {
             Some(_) => Kind::Exclusive,
@@ -103,9 +132,36 @@ impl MultiMaster {
         self.start(keyspace, order, entry, async move |call| {
             match owned.borrowed().over_all_keys() {
                 Some(command) => Box::pin(this.run_on_all_keys(call, command, &owned)).await,
-                None => this.run(call, &owned.borrowed()).await,
+                None if owned.borrowed().has(MULTI_MASTER) => {
+                    this.run(call, &owned.borrowed()).await
+                }
+                None => Box::pin(this.run_on_replica(call, owned.clone())).await,
             }
         })
+    }
+
+    pub(super) fn refusal(&self, command: &Invocation<'_>) -> Option<Reply> {
+        if command.has(MULTI_MASTER) && !command.has(CONDITIONAL) {
+            return None;
+        }
+        let has_plan = Plan::of(command).is_some();
+        if has_plan && VERSION_MERGING_TYPES <= self.placement.map().catalog().version() {
+            return None;
+        }
+        let name = String::from_utf8_lossy(command.arguments.get(0).unwrap_or_default());
+        let name = name.to_ascii_uppercase();
+        if has_plan {
+            return Some(ErrorKind::FailedPrecondition.reply(format_args!(
+                "{name} needs cluster version {VERSION_MERGING_TYPES} in a multi-master keyspace: \
+                 upgrade all nodes, and then run `evenkeel cluster upgrade`"
+            )));
+        }
+        let options = match name.as_str() {
+            _ if command.has(CONDITIONAL) => " with a condition or GET",
+            "ZADD" => " with NX, XX, GT or LT",
+            _ => "",
+        };
+        Some(needs_consensus(&(name + options)))
     }
 
     /// Concurrent reads of a key could ask different replicas, and the later one return the older value.
@@ -113,10 +169,19 @@ impl MultiMaster {
         if self.context.orders_reads_by_key() { Kind::Write } else { Kind::SerialRead }
     }
 
-    /// Estimates the size of a key's value in a reply.
-    pub(crate) fn value_size(&self, keyspace: KeyspaceId, key: &[u8]) -> usize {
-        let replicas = self.replicas.borrow();
-        let size = replicas.get(&keyspace).and_then(|it| it.store.size_of(slots::slot(key), key));
+    /// Estimates the size of a key's value, or of `count` of its elements, in a reply.
+    pub(crate) fn value_size(
+        &self,
+        keyspace: KeyspaceId,
+        key: &[u8],
+        count: Option<usize>,
+    ) -> usize {
+        let (replicas, slot) = (self.replicas.borrow(), slots::slot(key));
+        let size = replicas.get(&keyspace).and_then(|replica| {
+            let page_count = replica.pages.count_in(slot).min(count.unwrap_or(0));
+            let of_pages = MULTI_MASTER_COLLECTION_SIZE_MAX.min(page_count * PAGE_SIZE_MAX);
+            Some(replica.store.size_of(slot, key)? + of_pages)
+        });
         size.unwrap_or(WRITTEN_BYTES_MAX)
     }
 
@@ -169,20 +234,25 @@ impl MultiMaster {
     ) -> Result<Reply> {
         command.keys().try_for_each(|key| check(key, 0))?;
         let (is_blind, is_replaced) = (command.has(OVERWRITES), command.has(OVERWRITES | DELETES));
-        let ttls = self.ttls(call.keyspace);
-        let mut view = Versions { by_key: BTreeMap::new(), ttls };
+        let mut by_key = BTreeMap::new();
         if !(is_blind && call.level == Consistency::One) {
             let keeps_values = command.returns_values() || command.keys().count() == 1;
-            view.by_key = self.read_all(call, command, is_replaced, keeps_values).await?;
+            by_key = self.read_all(call, command, is_replaced, keeps_values).await?;
+        }
+        let changes_only_ttl = command.has(CHANGES_TTL);
+        if by_key.values().any(|versions| !versions.is_plain())
+            && Plan::of(command).is_some_and(|plan| changes_only_ttl || plan.scope == Scope::All)
+        {
+            return Box::pin(self.run_on_replica(call, command.into_owned())).await;
         }
         let now_ms = self.now_ms();
+        let mut view = Versions::new(by_key, self.ttls(call.keyspace), now_ms);
         let Ok(Done { reply, writes, .. }) = command.evaluate(&view, now_ms) else {
             unreachable!("the view has all values");
         };
         if !command.is_write() {
             view.by_key.values().for_each(|it| self.count_read(call.keyspace, it, now_ms));
         }
-        let changes_only_ttl = command.has(CHANGES_TTL);
         let mut changes: BTreeMap<&[u8], (Option<Bytes>, u64)> = BTreeMap::new();
         for &Update { ref key, ref value, expires_at_ms, .. } in &writes {
             match value {
@@ -207,15 +277,10 @@ impl MultiMaster {
             }
         }
         let write = |(key, (value, expires_at_ms)): (&[u8], _)| {
-            let read = view.by_key.get(key).cloned().unwrap_or_default();
-            Write {
-                key: Bytes::copy_from_slice(key),
-                value,
-                expires_at_ms,
-                context: encode_vector(read.context()),
-                replaces_all: !changes_only_ttl,
-                after: read.latest().map_or(0, |sibling| sibling.timestamp.0),
-            }
+            let read = view.by_key.remove(key).unwrap_or_default();
+            let mut new = Replacement::of(Bytes::copy_from_slice(key), &read, value, expires_at_ms);
+            new.write.replaces_all = !changes_only_ttl;
+            new
         };
         self.write_all(call, changes.into_iter().map(write).collect()).await?;
         Ok(reply)
@@ -223,7 +288,7 @@ impl MultiMaster {
 
     pub(super) fn count_read(&self, keyspace: KeyspaceId, versions: &VersionSet, now_ms: u64) {
         if let Some(replica) = self.replica(keyspace) {
-            replica.count_read(versions.latest().is_some_and(|it| it.value_at(now_ms).is_some()));
+            replica.count_read(exists(versions, now_ms));
         }
     }
 
@@ -264,7 +329,11 @@ impl MultiMaster {
     }
 
     /// Fails with an unknown outcome if only some of the writes have taken effect.
-    pub(super) async fn write_all(self: &Rc<Self>, call: Call, writes: Vec<Write>) -> Result<()> {
+    pub(super) async fn write_all(
+        self: &Rc<Self>,
+        call: Call,
+        writes: Vec<Replacement>,
+    ) -> Result<()> {
         for (index, window) in writes.chunks(WINDOW).enumerate() {
             let started = window.iter().map(|it| Rc::clone(self).write_version(call, it.clone()));
             let results = join_all(started).await;

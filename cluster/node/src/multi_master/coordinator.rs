@@ -20,7 +20,9 @@ use evenkeel_wire::peer::multi_master::{Merge, Operation, Response, Write};
 use smallvec::{SmallVec, smallvec};
 
 use super::layout::{Layout, Nodes};
-use super::rpc::RETRY_PAUSE;
+use super::replacement::Replacement;
+use super::rpc::{Action, RETRY_PAUSE};
+use super::typed::Received;
 use super::{
     MultiMaster, RENEWAL_DELAY_MS_MAX, Result, WRITTEN_BYTES_MAX, decode_set, digest, dropped,
     encode_set, is_deleted,
@@ -46,8 +48,8 @@ impl MultiMaster {
         Ok(layout.unfenced_if(level == Consistency::One))
     }
 
-    /// Returns the merged versions of a key. With `is_replaced`, the caller overwrites every value
-    /// among them, so those need not be written back.
+    /// Returns the merged versions of a key, which may be abridged. With `is_replaced`, the caller overwrites
+    /// every value among them, so those need not be written back.
     pub(super) async fn read(
         self: Rc<Self>,
         call: Call,
@@ -65,10 +67,25 @@ impl MultiMaster {
     }
 
     /// Has one replica store a new version, and sends the result to the others.
-    pub(super) async fn write_version(self: Rc<Self>, call: Call, write: Write) -> Result<()> {
+    pub(super) async fn write_version(self: Rc<Self>, call: Call, new: Replacement) -> Result<()> {
+        let Replacement { write, lacks_increments } = new;
         let (key, size) = (write.key.clone(), write.value.as_ref().map_or(0, Bytes::len));
         let (slot, admission) = (slots::slot(&key), Rc::clone(&self.admission));
+        if lacks_increments {
+            let request = Box::pin(self.read_whole_and_write(call, write));
+            return admission.run(slot, size + WRITTEN_BYTES_MAX, request).await;
+        }
         admission.run(slot, size, Box::pin(self.change(call, key, Operation::Write(write)))).await
+    }
+
+    async fn read_whole_and_write(self: Rc<Self>, call: Call, write: Write) -> Result<()> {
+        let Write { key, value, expires_at_ms, .. } = write;
+        let (call, mut read) = (Call { deadline: self.deadline(), ..call }, VersionSet::default());
+        for (_, answer) in self.query(call, slots::slot(&key), Action::read_whole(&key)).await?.1 {
+            read.merge(&decode_set(&answer.versions)?);
+        }
+        let write = Replacement::of(key.clone(), &read, value, expires_at_ms).write;
+        self.change(call, key, Operation::Write(write)).await
     }
 
     /// Changes the expiry time of the versions that a read has returned and that were live at `now_ms`.
@@ -100,21 +117,30 @@ impl MultiMaster {
     ) -> Result<VersionSet> {
         let call = Call { deadline: self.deadline(), ..call };
         let slot = slots::slot(&key);
-        let (layout, answers) = self.query(call, slot, Operation::Read(key.clone())).await?;
+        let (layout, answers) = self.query(call, slot, Operation::Read(key.clone()).into()).await?;
         let (mut merged, mut digests) = (VersionSet::default(), SmallVec::<[_; 3]>::new());
         for equal in answers.chunk_by(|one, next| one.1.versions == next.1.versions) {
             let versions = decode_set(&equal[0].1.versions)?;
             let digest = digest(&key, &versions);
             digests.extend(equal.iter().map(|(node, _)| (*node, digest)));
-            merged.merge(&versions);
+            if digests.len() == equal.len() {
+                merged = versions;
+            } else {
+                merged.merge(&versions);
+            }
         }
         drop(answers);
-        if 1 < merged.siblings().len() {
+        if 1 < merged.plain_siblings().count() {
             self.count(|counters| counters.sibling_reads += 1);
         }
         let (wanted, count) = (digest(&key, &merged), digests.len());
         let current: Nodes =
             digests.into_iter().filter(|it| it.1 == wanted).map(|it| it.0).collect();
+        if merged.is_abridged() && current.len() < count {
+            // Only a replica with the elements can merge these.
+            let evaluated = Box::pin(self.evaluate(call, key, &[])).await?;
+            return Ok(Received::decode(&evaluated.versions)?.versions().clone());
+        }
         let answer = (has_listener()
             && (!is_replaced || merged.siblings().iter().all(|it| it.is_delete())))
         .then(|| (layout.clone(), key.clone(), encode_set(&merged)));
@@ -123,7 +149,8 @@ impl MultiMaster {
             Probe::ReadRepaired.reach();
             self.count(|counters| counters.read_repairs += 1);
             let merge = Merge { key, versions: encode_set(&merged), returns_newer: false };
-            let written = self.replicate(call, layout, merge, current).await;
+            let written =
+                self.replicate(call, layout, Operation::Merge(merge).into(), current).await;
             written.map_err(|shortage| ErrorKind::NoReplicas.error(shortage))?;
         }
         self.observe_answer(call, answer);
@@ -133,40 +160,54 @@ impl MultiMaster {
     /// Has one replica carry out a write or a merge, and sends the result to the others.
     async fn change(self: Rc<Self>, call: Call, key: Bytes, operation: Operation) -> Result<()> {
         let call = Call { deadline: self.deadline(), ..call };
-        let (layout, writer, response) = loop {
-            let layout = self.layout_of(call, slots::slot(&key))?;
+        let action = Action::Basic(operation);
+        let (layout, writer, response) =
+            self.call_first(call, slots::slot(&key), &action, true).await?;
+        stall_at(Probe::WriteOnOneReplica).await;
+        let versions = match action.as_merge() {
+            Some(merge) if response.versions.is_empty() => merge.versions.clone(),
+            _ => response.versions,
+        };
+        let answer = has_listener().then(|| (layout.clone(), key.clone(), versions.clone()));
+        let merge = Operation::Merge(Merge { key, versions, returns_newer: false }).into();
+        self.replicate(call, layout, merge, smallvec![writer]).await.map_err(|it| unknown(&it))?;
+        self.observe_answer(call, answer);
+        Ok(())
+    }
+
+    /// Has one replica serve the first step of a request, provided that enough are reachable for the rest.
+    pub(super) async fn call_first(
+        self: &Rc<Self>,
+        call: Call,
+        slot: u16,
+        action: &Action,
+        is_write: bool,
+    ) -> Result<(Layout, ReplicaId, Response)> {
+        loop {
+            let layout = self.layout_of(call, slot)?;
             let reachable = self.by_preference(&layout);
             if !layout.is_satisfied(call.level, &reachable) {
                 return Err(not_applied(&layout, call.level, reachable.len()));
             }
-            match self.call_any(&layout, &operation, call.deadline).await {
-                Ok((writer, response)) => break (layout, writer, response),
-                Err(error) if error.kind().outcome() != Outcome::NotApplied => {
+            match self.call_any(&layout, action, call.deadline).await {
+                Ok((writer, response)) => return Ok((layout, writer, response)),
+                Err(error) if is_write && error.kind().outcome() != Outcome::NotApplied => {
                     return Err(unknown(&layout.describe_shortage(call.level, 0)));
                 }
                 Err(error) if !error.kind().is_transient() => return Err(error),
                 Err(_) if self.may_retry(call, &layout) => (),
                 Err(_) => return Err(not_applied(&layout, call.level, 0)),
             }
-        };
-        stall_at(Probe::WriteOnOneReplica).await;
-        let versions = match operation {
-            Operation::Merge(merge) if response.versions.is_empty() => merge.versions,
-            _ => response.versions,
-        };
-        let answer = has_listener().then(|| (layout.clone(), key.clone(), versions.clone()));
-        let merge = Merge { key, versions, returns_newer: false };
-        self.replicate(call, layout, merge, smallvec![writer]).await.map_err(|it| unknown(&it))?;
-        self.observe_answer(call, answer);
-        Ok(())
+        }
     }
 
     /// Tells the simulator of the key and the encoded versions on which a reply rests.
-    fn observe_answer(&self, call: Call, answer: Option<(Layout, Bytes, Bytes)>) {
+    pub(super) fn observe_answer(&self, call: Call, answer: Option<(Layout, Bytes, Bytes)>) {
         if let Some((_, key, versions)) = answer.filter(|(layout, ..)| self.is_current(layout))
-            && let Ok(versions) = decode_set(&versions)
+            && let Ok(received) = Received::decode(&versions)
         {
-            let event = VersionEvent::Answered(&versions, call.level, &self.placement.map());
+            let event =
+                VersionEvent::Answered(received.versions(), call.level, &self.placement.map());
             ProtocolEvent::Versions(call.keyspace, &key, event).emit();
         }
     }
@@ -176,7 +217,7 @@ impl MultiMaster {
         self: &Rc<Self>,
         call: Call,
         slot: u16,
-        operation: Operation,
+        operation: Action,
     ) -> Result<(Layout, Answers)> {
         loop {
             let layout = self.layout_of(call, slot)?;
@@ -199,7 +240,7 @@ impl MultiMaster {
     pub(super) async fn call_any(
         self: &Rc<Self>,
         layout: &Layout,
-        operation: &Operation,
+        operation: &Action,
         deadline: Deadline,
     ) -> Result<(ReplicaId, Response)> {
         let mut last_error = ErrorKind::NoReplicas.error("no replica of the shard is reachable");
@@ -208,7 +249,10 @@ impl MultiMaster {
                 Ok(response) => return Ok((node, response)),
                 Err(error) if error.kind().outcome() != Outcome::NotApplied => return Err(error),
                 Err(error)
-                    if matches!(error.kind(), ErrorKind::Rejected | ErrorKind::ValueLost) =>
+                    if matches!(
+                        error.kind(),
+                        ErrorKind::Rejected | ErrorKind::ValueLost | ErrorKind::Conflict
+                    ) =>
                 {
                     return Err(error);
                 }
@@ -221,14 +265,14 @@ impl MultiMaster {
 
     /// Sends versions to the replicas that are not in `done`, and waits until enough have them. An
     /// error describes how many answered.
-    async fn replicate(
+    pub(super) async fn replicate(
         self: &Rc<Self>,
         call: Call,
         mut layout: Layout,
-        merge: Merge,
+        operation: Action,
         mut done: Nodes,
     ) -> std::result::Result<(), String> {
-        let (slot, operation) = (slots::slot(&merge.key), Operation::Merge(merge));
+        let slot = slots::slot(&operation.as_merge().expect("only merges are replicated").key);
         loop {
             let (_, refusal) = self.call_all(call, &layout, &operation, &mut done).await;
             if layout.is_satisfied(call.level, &done) {
@@ -256,7 +300,7 @@ impl MultiMaster {
         self: &Rc<Self>,
         call: Call,
         layout: &Layout,
-        operation: &Operation,
+        operation: &Action,
         done: &mut Nodes,
     ) -> (Answers, Option<RequestError>) {
         let shared = Rc::new((layout.clone(), operation.clone()));
@@ -269,7 +313,7 @@ impl MultiMaster {
         };
         let mut calls: SmallVec<[_; 3]> =
             layout.members().into_iter().filter(|node| !done.contains(node)).map(start).collect();
-        let is_merge = matches!(operation, Operation::Merge(_));
+        let is_merge = operation.as_merge().is_some();
         let (mut answers, mut refusal) = (Vec::new(), None);
         poll_fn(|context| {
             calls.retain_mut(|(node, result)| {
@@ -302,10 +346,14 @@ impl MultiMaster {
         call: Call,
         node: ReplicaId,
         layout: &Layout,
-        operation: &Operation,
+        operation: &Action,
     ) -> Result<Response> {
+        if let Action::Delta { merge, source } = operation {
+            // It gets no hint, because the hints before it may be lost.
+            return Box::pin(self.send_delta((*source, node), layout, merge, call.deadline)).await;
+        }
         let result = self.call(node, layout, operation.clone(), call.deadline).await;
-        if let (Err(_), Operation::Merge(merge)) = (&result, operation) {
+        if let (Err(_), Some(merge)) = (&result, operation.as_merge()) {
             self.add_hint(node, layout.shard, merge.clone());
             if PlantedBug::HintCountsTowardQuorum.is_planted() {
                 return Ok(Response::default());
@@ -314,14 +362,22 @@ impl MultiMaster {
         result
     }
 
-    /// Returns the reachable replicas. This node is the first, unless a move has yet to fill it.
+    /// Returns the reachable replicas. This node is the first, and then its zone, unless a move has yet to fill them.
     fn by_preference(&self, layout: &Layout) -> Nodes {
         let mut nodes = layout.members();
         nodes.retain(|node| self.is_reachable(*node));
         let turn = usize::from(layout.shard.shard) % nodes.len().max(1);
         nodes.rotate_left(turn);
-        nodes.sort_by_key(|node| {
-            (!layout.has_data(*node), !self.placement.is_alive(*node), !self.context.is_self(*node))
+        let map = self.placement.map();
+        let zone = map.zone_of(self.context.replica());
+        nodes.sort_by_key(|&node| {
+            let is_distant = zone.is_some() && map.zone_of(node) != zone;
+            (
+                !layout.has_data(node),
+                !self.placement.is_alive(node),
+                is_distant,
+                !self.context.is_self(node),
+            )
         });
         nodes
     }
@@ -336,6 +392,6 @@ fn not_applied(layout: &Layout, level: Consistency, answered: usize) -> RequestE
     ErrorKind::NoReplicas.error(format_args!("{shortage}; nothing was changed"))
 }
 
-fn unknown(shortage: &str) -> RequestError {
+pub(super) fn unknown(shortage: &str) -> RequestError {
     ErrorKind::Timeout.error(format_args!("{shortage}; the write may have taken effect"))
 }

@@ -8,14 +8,17 @@ use std::time::Duration;
 use bytes::Bytes;
 use evenkeel_core::placement::catalog::KeyspaceId;
 use evenkeel_core::placement::slots;
+use evenkeel_engine::limits::VALUE_SIZE_MAX;
 use evenkeel_engine::store::Value;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::command::OwnedCommand;
 use evenkeel_wire::error::{ErrorKind, Outcome};
 use evenkeel_wire::reply::Reply;
+use futures_util::FutureExt;
 
 use super::{RESERVED_PREFIX, Result};
-use crate::command::OwnedInvocation;
+use crate::command::transaction::Transaction;
+use crate::command::{OwnedInvocation, Statement};
 use crate::context::{NodeContext, Shards};
 use crate::router::GroupClient;
 use crate::storage::{Hold, KeySpill, Storage};
@@ -38,6 +41,12 @@ pub(super) struct LocalStore {
     group: u32,
     /// See `count_ending_key`.
     ending_bytes: Cell<u64>,
+}
+
+pub(super) struct KeyChange {
+    pub(super) key: Bytes,
+    /// `None` deletes the key.
+    pub(super) value: Option<Bytes>,
 }
 
 impl LocalStore {
@@ -112,11 +121,43 @@ impl LocalStore {
             Some(value) => command_of(&[b"SET", key, value]),
             None => command_of(&[b"DEL", key]),
         };
+        self.write(class, |class| self.client.write_private(self.group, command, class)).await
+    }
+
+    /// Like `put`, for several keys in one log entry.
+    pub(super) async fn change(&self, changes: &[KeyChange], class: WriteClass) -> Result<()> {
+        let statement = |KeyChange { key, value }: &KeyChange| {
+            let arguments = match value {
+                Some(value) => vec!["SET".into(), key.clone(), value.clone()],
+                None => vec!["DEL".into(), key.clone()],
+            };
+            OwnedInvocation::parse(arguments).map(Statement::Command)
+        };
+        // A command that fails would not keep the others of its transaction from taking effect.
+        if changes.iter().flat_map(|change| &change.value).any(|value| VALUE_SIZE_MAX < value.len())
+        {
+            return Err(
+                ErrorKind::Rejected.error("the concurrent versions of an element are too large")
+            );
+        }
+        let statements: Vec<Statement> = changes.iter().map(statement).collect::<Result<_>>()?;
+        let attempt = |class| {
+            let task = Task::Transaction(Transaction::of(statements.clone()));
+            self.client.write(self.group, task, class).map(Reply::into_result)
+        };
+        self.write(class, attempt).await
+    }
+
+    async fn write<F: Future<Output = Result<Reply>>>(
+        &self,
+        class: WriteClass,
+        attempt: impl Fn(WriteClass) -> F,
+    ) -> Result<()> {
         let mut is_in_doubt = false;
         loop {
             // The caller holds a lock that a delete may need, so a retry must not wait for space.
             let class = if is_in_doubt { WriteClass::Delete } else { class };
-            let Err(error) = self.client.write_private(self.group, command, class).await else {
+            let Err(error) = attempt(class).await else {
                 return Ok(());
             };
             is_in_doubt |= error.kind().outcome() != Outcome::NotApplied;
@@ -132,14 +173,20 @@ impl LocalStore {
     /// Returns the clients' keys in a hash slot. A `get` must have succeeded before, which shows that
     /// the store is loaded. `hold` keeps reloaded keys in memory for the calls with the next slots.
     pub(super) async fn keys_in(&self, slot: u16, hold: &mut Hold) -> Result<Vec<Bytes>> {
+        let mut keys = self.all_keys_in(slot, hold).await?;
+        keys.retain(|key| !key.starts_with(RESERVED_PREFIX));
+        Ok(keys)
+    }
+
+    /// Like `keys_in`, with the reserved keys.
+    pub(super) async fn all_keys_in(&self, slot: u16, hold: &mut Hold) -> Result<Vec<Bytes>> {
         if self.storage.store_of(self.group).spilled_in_bucket(slot) != 0 {
             *hold = Hold::default();
             let reloaded = Box::pin(self.spill.reload_bucket(self.group, slot, hold)).await;
             reloaded.ok_or_else(|| ErrorKind::Stopping.error(""))?;
         }
         let store = self.storage.store_of(self.group);
-        let keys = store.keys_in(slot).filter(|(key, _)| !key.starts_with(RESERVED_PREFIX));
-        Ok(keys.map(|(key, _)| Bytes::copy_from_slice(key)).collect())
+        Ok(store.keys_in(slot).map(|(key, _)| Bytes::copy_from_slice(key)).collect())
     }
 
     /// Counts a deleted or expiring key against the memory budget, or ends that. The replica keeps such a key

@@ -51,7 +51,7 @@ impl MultiMaster {
         let layout = layout
             .ok_or_else(|| ErrorKind::Rejected.error(format_args!("there is no shard {shard}")))?;
         let deadline = self.context.timeouts().after(REPAIR_TIMEOUT);
-        let (_, response) = self.call_any(&layout, &Operation::Repair(()), deadline).await?;
+        let (_, response) = self.call_any(&layout, &Operation::Repair(()).into(), deadline).await?;
         let [keys_sent, keys_received, bytes] = response.numbers[..] else {
             return Err(malformed());
         };
@@ -114,6 +114,7 @@ impl MultiMaster {
             }
             self.finish_moves(moved).await;
             runtime::sleep(self.heartbeats(ROUND_HEARTBEATS)).await;
+            self.last_projection.clear();
         }
     }
 
@@ -203,7 +204,7 @@ impl MultiMaster {
             let remove = |key: Bytes| {
                 let (this, replica, layout) = (Rc::clone(self), Rc::clone(replica), layout.clone());
                 async move {
-                    let mut locked = replica.lock(&key).await?;
+                    let mut locked = replica.lock_root(&key).await?;
                     if this.is_current(&layout) { locked.remove().await } else { Ok(()) }
                 }
             };

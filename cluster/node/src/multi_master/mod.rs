@@ -3,13 +3,15 @@
 //! | module | responsibility |
 //! | --- | --- |
 //! | `commands`, `versioned`, `all_keys` | turn client commands into reads and writes |
+//! | `typed` | the commands on counters and collections |
+//! | `replacement` | a write with what it replaces |
 //! | `coordinator` | reads and writes a key at a consistency level |
 //! | `admission` | makes requests wait while many are in progress |
 //! | `layout` | the replicas of a shard, and which sets of them are quorums |
 //! | `rpc` | sends requests to replicas, on this node or another |
 //! | `serve` | handles those requests |
 //! | `replica`, `shard` | this node's copy of a keyspace, and its state for each shard |
-//! | `local_store` | keeps that copy in the log |
+//! | `local_store`, `pages` | keep that copy in the log |
 //! | `hints` | writes that wait for a replica to return |
 //! | `anti_entropy` | makes two replicas equal |
 //! | `maintenance` | schedules anti-entropy and finishes moves |
@@ -21,6 +23,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use evenkeel_core::placement::catalog::{KeyspaceId, Mode};
+use evenkeel_engine::version::typed::stable_hash;
 use evenkeel_engine::version::{HybridClock, Sibling, VersionSet, VersionVector};
 use evenkeel_runtime as runtime;
 use evenkeel_wire::error::{ErrorKind, RequestError};
@@ -30,6 +33,7 @@ use self::hints::Hints;
 use self::local_store::LocalStore;
 use self::replica::Replica;
 use self::rpc::Calls;
+use self::typed::{LastProjection, Queues};
 use crate::api::{KeyspaceStatus, MultiMasterStatus, keyspace_limits};
 use crate::context::{NodeContext, PLACEMENT_GROUP};
 use crate::placement::Placement;
@@ -40,7 +44,9 @@ use crate::storage::{KeySpill, Quota, Storage};
 use crate::transport::Peers;
 
 pub(crate) use self::commands::needs_consensus;
+pub(crate) use self::pages::page_key;
 pub(crate) use self::shard::incomplete_shard;
+pub(crate) use self::typed::{collection_of, string_siblings};
 
 mod admission;
 mod all_keys;
@@ -51,12 +57,15 @@ mod hints;
 mod layout;
 mod local_store;
 mod maintenance;
+mod pages;
 mod purge;
+mod replacement;
 mod replica;
 mod rpc;
 mod runs;
 mod serve;
 mod shard;
+mod typed;
 mod versioned;
 
 /// Keys with this prefix hold a replica's own state.
@@ -86,6 +95,8 @@ pub(crate) struct MultiMaster {
     clock: RefCell<HybridClock>,
     admission: Rc<Admission>,
     calls: Calls,
+    queues: Queues,
+    last_projection: LastProjection,
     hints: RefCell<Hints>,
     counters: Cell<MultiMasterStatus>,
 }
@@ -115,6 +126,8 @@ impl MultiMaster {
             clock: RefCell::default(),
             admission: Admission::new(context.config().request_timeout),
             calls: Calls::default(),
+            queues: Queues::default(),
+            last_projection: LastProjection::default(),
             hints: RefCell::default(),
             counters: Cell::default(),
         })
@@ -195,8 +208,8 @@ impl MultiMaster {
     }
 }
 
-/// Returns a hash of a key and the states of its siblings, or 0 if it has none. It is sent to other
-/// nodes. The state of a sibling is its dot alone, until it is renewed or its value is discarded.
+/// Returns a hash of a key, its entries and the states of its siblings, or 0 if it has none. It is sent to
+/// other nodes. The state of a sibling is its dot alone, until it is renewed or its value is discarded.
 fn digest(key: &[u8], versions: &VersionSet) -> u64 {
     if versions.siblings().is_empty() {
         return 0;
@@ -207,16 +220,16 @@ fn digest(key: &[u8], versions: &VersionSet) -> u64 {
         let discard = (it.value.is_none() && !it.is_delete()).then_some(0);
         [it.dot.actor, it.dot.counter].into_iter().chain(renewal).chain(discard)
     });
+    let numbers = numbers.chain(versions.entries_digest());
     stable_hash(key.iter().copied().chain(numbers.flat_map(u64::to_le_bytes)))
 }
 
-/// FNV-1a, followed by the finalizer of SplitMix64. It must be the same in every release.
-fn stable_hash(bytes: impl Iterator<Item = u8>) -> u64 {
-    let step = |hash: u64, byte| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3);
-    let hash = bytes.fold(0xcbf2_9ce4_8422_2325, step);
-    let hash = (hash ^ hash >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    let hash = (hash ^ hash >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
-    hash ^ hash >> 31
+/// Returns whether `EXISTS` finds the key.
+fn exists(versions: &VersionSet, now_ms: u64) -> bool {
+    match versions.has_edits() {
+        true => versions.current(now_ms).is_some(),
+        false => versions.latest().is_some_and(|sibling| sibling.value_at(now_ms).is_some()),
+    }
 }
 
 /// Returns whether a delete would change nothing. An expired value does not count as deleted, because

@@ -34,6 +34,8 @@ const PURGE_DELAY_MS: u64 = RENEWAL_DELAY_MS_MAX + 1_000;
 const EXAMINED_COUNT_MAX: usize = 65_536;
 /// Number of keys that are changed at one time.
 const WINDOW: usize = 512;
+/// The same for keys that are read with all their elements.
+const RESET_WINDOW: usize = 32;
 
 /// Purges the dead keys of one keyspace.
 pub(super) struct Purger {
@@ -143,7 +145,37 @@ impl Purger {
                 window.iter().cloned().map(|(entry, it)| Rc::clone(&round).purge(entry, it));
             join_all(purges).await.into_iter().collect::<Result<()>>()?;
         }
+        if !self.short_of_space.borrow().contains(&layout.shard.shard) {
+            awaited.join(&self.purge_resets(layout, stable).await?);
+        }
         self.retire_actors(layout, pass, &awaited).await
+    }
+
+    /// Purges the resets of keys that have a value. Returns the contexts of those that keep some.
+    async fn purge_resets(&self, layout: &Layout, stable: VersionVector) -> Result<VersionVector> {
+        let shard = &self.replica.shards[usize::from(layout.shard.shard)];
+        let keys = shard.with_resets.borrow().iter().take(EXAMINED_COUNT_MAX).cloned().collect();
+        let purge = |key: &Bytes| {
+            let (node, replica) = (Rc::clone(&self.node), Rc::clone(&self.replica));
+            let (key, layout, stable) = (key.clone(), layout.clone(), stable.clone());
+            async move {
+                let mut locked = replica.lock(&key).await?;
+                let mut versions = locked.versions.clone();
+                if node.is_current(&layout) {
+                    versions.purge_resets(&stable);
+                }
+                let awaited = versions.has_unused_resets().then(|| versions.context().clone());
+                locked.store(versions, WriteClass::Delete).await.map(|()| awaited)
+            }
+        };
+        let mut awaited = VersionVector::default();
+        for window in into_rounds(keys, |key| key).iter().flat_map(|keys| keys.chunks(RESET_WINDOW))
+        {
+            for context in join_all(window.iter().map(purge)).await {
+                awaited.join(&context?.unwrap_or_default());
+            }
+        }
+        Ok(awaited)
     }
 
     async fn has_reached_enough(&self, layout: &Layout, pass: &Pass) -> bool {
@@ -252,7 +284,7 @@ impl Round {
     async fn purge(self: Rc<Self>, entry: (u64, Bytes), context: VersionVector) -> Result<()> {
         let (dead_from_ms, key) = &entry;
         let shard = &self.replica.shards[usize::from(self.layout.shard.shard)];
-        let mut locked = self.replica.lock(key).await?;
+        let mut locked = self.replica.lock_root(key).await?;
         if shard.dead.borrow().get(&entry) != Some(&context) || !self.node.is_current(&self.layout)
         {
             return Ok(());

@@ -14,14 +14,16 @@ use bytes::Bytes;
 use evenkeel_core::placement::catalog::{Conflicts, KeyspaceEntry, KeyspaceId};
 use evenkeel_core::placement::slots::{self, SLOT_COUNT};
 use evenkeel_core::planted::PlantedBug;
+use evenkeel_engine::version::typed::Page;
 use evenkeel_engine::version::{Sibling, VersionSet};
 use evenkeel_runtime as runtime;
 use evenkeel_wire::error::ErrorKind;
 use tokio::sync::{Mutex, MutexGuard};
 
-use super::local_store::LocalStore;
+use super::local_store::{KeyChange, LocalStore};
+use super::pages::{Pages, stored_apart};
 use super::shard::Shard;
-use super::{Result, digest, stable_hash};
+use super::{RESERVED_PREFIX, Result, digest, stable_hash};
 use crate::api::KeyspaceStatus;
 use crate::protocol_events::{ProtocolEvent, VersionEvent};
 use crate::storage::Hold;
@@ -41,6 +43,7 @@ const KEYS_PER_STEP: usize = 64;
 pub(super) struct Replica {
     pub(super) id: KeyspaceId,
     pub(super) store: LocalStore,
+    pub(super) pages: Pages,
     pub(super) shards: Vec<Shard>,
     pub(super) conflicts: Conflicts,
     locks: Vec<Mutex<()>>,
@@ -62,6 +65,8 @@ pub(super) struct Locked<'a> {
     key: &'a Bytes,
     slot: u16,
     pub(super) versions: VersionSet,
+    /// The pages that the stored root names.
+    page_ids: Vec<u64>,
     _guard: MutexGuard<'a, ()>,
 }
 
@@ -96,6 +101,7 @@ impl Replica {
         Replica {
             id: entry.id,
             store,
+            pages: Pages::default(),
             shards: (0..entry.shards.len() as u16).map(|it| Shard::new(it, was_damaged)).collect(),
             conflicts: entry.conflicts,
             locks: (0..LOCK_COUNT).map(|_| Mutex::new(())).collect(),
@@ -121,25 +127,46 @@ impl Replica {
         let mut hold = Hold::default();
         for slot in (0..SLOT_COUNT).filter(is_used) {
             let _guard = self.guard(slot).await;
-            let mut leaf = 0;
-            for (index, key) in self.store.keys_in(slot, &mut hold).await?.into_iter().enumerate() {
+            let (mut leaf, mut page_ids) = (0, BTreeSet::new());
+            let all = self.store.all_keys_in(slot, &mut hold).await?;
+            let (reserved, keys): (Vec<Bytes>, Vec<Bytes>) =
+                all.into_iter().partition(|key| key.starts_with(RESERVED_PREFIX));
+            for (index, key) in keys.into_iter().enumerate() {
                 let versions = self.read(slot, &key).await?;
+                page_ids.extend(versions.page_ids().into_iter().filter(|_| versions.is_abridged()));
                 leaf ^= digest(&key, &versions);
                 self.track_death(slot, &key, &VersionSet::default(), &versions);
                 yield_at(index).await;
             }
             self.leaves.borrow_mut()[usize::from(slot)] = leaf;
+            self.pages.sweep(&self.store, slot, &reserved, &page_ids).await?;
         }
         self.has_tree.set(true);
         Ok(())
     }
 
     pub(super) async fn lock<'a>(&'a self, key: &'a Bytes) -> Result<Locked<'a>> {
+        let mut locked = self.lock_root(key).await?;
+        if locked.versions.is_abridged() {
+            let root = std::mem::take(&mut locked.versions);
+            locked.versions = match Box::pin(Pages::read(&self.store, locked.slot, root)).await {
+                Ok(Some(whole)) => whole,
+                Err(error) if error.kind() != ErrorKind::ValueLost => return Err(error),
+                _ => Box::pin(self.discard_corrupt(locked.slot, key)).await?,
+            };
+            locked.page_ids = locked.versions.page_ids();
+        }
+        Ok(locked)
+    }
+
+    /// Like `lock`, but reads no pages, so the versions may be abridged.
+    pub(super) async fn lock_root<'a>(&'a self, key: &'a Bytes) -> Result<Locked<'a>> {
         let slot = slots::slot(key);
         let _guard = self.guard(slot).await;
         let versions = self.read(slot, key).await?;
         self.emit(key, VersionEvent::Held(&versions));
-        Ok(Locked { replica: self, key, slot, versions, _guard })
+        let page_ids = if versions.is_abridged() { versions.page_ids() } else { Vec::new() };
+        Ok(Locked { replica: self, key, slot, versions, page_ids, _guard })
     }
 
     pub(super) fn emit(&self, key: &[u8], event: VersionEvent<'_>) {
@@ -201,7 +228,9 @@ impl Replica {
         let dead = self.shard_of(slot).dead.borrow();
         let dead = dead.range(..(now_ms + 1, Bytes::new()));
         let dead_count = dead.filter(|((_, key), _)| slots::slot(key) == slot).count();
-        self.store.len_in(slot).saturating_sub(states.count() + dead_count)
+        self.store
+            .len_in(slot)
+            .saturating_sub(states.count() + self.pages.count_in(slot) + dead_count)
     }
 
     pub(super) fn count_read(&self, is_hit: bool) {
@@ -217,7 +246,7 @@ impl Replica {
         let internal = self.shards.iter().filter(|shard| shard.is_in(&self.store)).count() as u64;
         let ending: usize = self.shards.iter().map(|shard| shard.dead.borrow().len()).sum();
         let dead = self.dead_count(now_ms);
-        status.keys = status.keys.saturating_sub(internal + dead);
+        status.keys = status.keys.saturating_sub(internal + self.pages.count() as u64 + dead);
         status.volatile_keys = ending as u64 - dead;
         (status.hits, status.misses) = (self.hits.get(), self.misses.get());
         status.expired = self.expired.get();
@@ -225,6 +254,9 @@ impl Replica {
 
     /// Returns the time from which a key has no value, if that time comes.
     pub(super) fn dead_from_ms(&self, versions: &VersionSet) -> Option<u64> {
+        if versions.has_edits() {
+            return versions.ends_at_ms();
+        }
         let end_ms = |sibling: &Sibling| {
             Some(sibling.expires_at_ms).filter(|ms| *ms != 0 || sibling.is_delete())
         };
@@ -247,7 +279,7 @@ impl Replica {
         }
     }
 
-    /// Reads a key whose slot is locked. A corrupt key is discarded, and anti-entropy restores it.
+    /// Reads a key whose slot is locked, without its pages.
     async fn read(&self, slot: u16, key: &Bytes) -> Result<VersionSet> {
         let shard = self.shard_of(slot);
         let versions = match self.store.get(key).await {
@@ -256,18 +288,25 @@ impl Replica {
             Err(error) if error.kind() == ErrorKind::ValueLost => None,
             Err(error) => return Err(error),
         };
-        if let Some(versions) = versions {
-            return Ok(versions);
+        match versions {
+            Some(versions) => Ok(versions),
+            None => Box::pin(self.discard_corrupt(slot, key)).await,
         }
+    }
+
+    /// Anti-entropy restores the key, and the next `load` deletes its pages.
+    async fn discard_corrupt(&self, slot: u16, key: &Bytes) -> Result<VersionSet> {
+        let shard = self.shard_of(slot);
         tracing::warn!(
             slot,
             "a multi-master key is corrupt and will be copied from other replicas"
         );
-        Box::pin(shard.reset(&self.store, true)).await?;
+        shard.reset(&self.store, true).await?;
         self.store.put(key, None, WriteClass::Delete).await?;
         for _ in shard.dead.borrow_mut().extract_if(.., |(_, dead), _| dead == key) {
             self.store.count_ending_key(key, false);
         }
+        shard.with_resets.borrow_mut().remove(key);
         self.discards.borrow_mut().retain(|(_, listed)| listed != key);
         self.has_tree.set(false); // The key's digest is unknown.
         Ok(VersionSet::default())
@@ -285,6 +324,12 @@ impl Replica {
         {
             self.store.count_ending_key(key, true);
         }
+        let mut with_resets = self.shard_of(slot).with_resets.borrow_mut();
+        if new.has_unused_resets() && self.dead_from_ms(new) != Some(0) {
+            with_resets.insert(Bytes::copy_from_slice(key));
+        } else {
+            with_resets.remove(key);
+        }
         let mut discards = self.discards.borrow_mut();
         if let Some(ms) = old.next_discard_ms() {
             discards.remove(&(ms, key.clone()));
@@ -300,9 +345,19 @@ impl Locked<'_> {
         let Locked { replica, key, slot, .. } = *self;
         let change = digest(key, &self.versions) ^ digest(key, &new);
         if change != 0 {
-            let encoded = new.encode(&replica.shard_of(slot).floor());
+            let (floor, pages) = (replica.shard_of(slot).floor(), stored_apart(&new));
+            let encoded =
+                if pages.is_empty() { new.encode(&floor) } else { new.root().encode(&floor) };
             let class = self.reclaiming_class(&new, encoded.len()).unwrap_or(class);
-            replica.store.put(key, (!new.siblings().is_empty()).then_some(&encoded), class).await?;
+            let value = (!new.siblings().is_empty()).then_some(encoded);
+            if pages.is_empty() && self.page_ids.is_empty() {
+                replica.store.put(key, value.as_deref(), class).await?;
+            } else {
+                let root = (slot, KeyChange { key: key.clone(), value: value.map(Bytes::from) });
+                Box::pin(replica.pages.write(&replica.store, root, &self.page_ids, pages, class))
+                    .await?;
+                self.page_ids = pages.iter().map(Page::id).collect();
+            }
             replica.leaves.borrow_mut()[usize::from(slot)] ^= change;
             replica.track_death(slot, key, &self.versions, &new);
         }
@@ -317,6 +372,10 @@ impl Locked<'_> {
 
     /// Returns the class of a write of `size` bytes, unless it adds or renews a value.
     fn reclaiming_class(&self, new: &VersionSet, size: usize) -> Option<WriteClass> {
+        // A remove leaves an edit, and may leave resets that are larger than the elements.
+        if new.element_count() < self.versions.element_count() && !new.is_plain() {
+            return Some(WriteClass::Tombstone);
+        }
         let is_old = |it: &Sibling| it.value.is_none() || self.versions.siblings().contains(it);
         if !new.siblings().iter().all(is_old) || PlantedBug::TombstoneRefusedWhenFull.is_planted() {
             return None;

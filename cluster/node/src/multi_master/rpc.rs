@@ -5,10 +5,13 @@ use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use evenkeel_core::consensus::ReplicaId;
 use evenkeel_runtime::{self as runtime, Either, Task};
 use evenkeel_wire::error::{ErrorKind, RequestError};
-use evenkeel_wire::peer::multi_master::{Message, Operation, Request, Response};
+use evenkeel_wire::peer::multi_master::{
+    Merge, Message, Operation, Request, Response, TypedOperation, TypedRequest,
+};
 use futures_util::FutureExt;
 use tokio::sync::Mutex;
 
@@ -24,6 +27,37 @@ const QUEUE_POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// Number of received writes that are remembered in order to ignore a duplicated frame.
 const RECENT_WRITE_COUNT: usize = 256;
 
+/// What a replica is asked to do.
+#[derive(Clone)]
+pub(super) enum Action {
+    Basic(Operation),
+    Typed(TypedOperation),
+    /// The merge of a delta. `source` has the whole key.
+    Delta {
+        merge: Merge,
+        source: ReplicaId,
+    },
+}
+
+impl From<Operation> for Action {
+    fn from(operation: Operation) -> Action {
+        Action::Basic(operation)
+    }
+}
+
+impl Action {
+    pub(super) fn read_whole(key: &Bytes) -> Action {
+        Action::Typed(TypedOperation::ReadWhole(key.clone()))
+    }
+
+    pub(super) fn as_merge(&self) -> Option<&Merge> {
+        match self {
+            Action::Basic(Operation::Merge(merge)) | Action::Delta { merge, .. } => Some(merge),
+            Action::Basic(_) | Action::Typed(_) => None,
+        }
+    }
+}
+
 /// The requests in flight.
 #[derive(Default, evenkeel_derive::Tables)]
 pub(super) struct Calls {
@@ -31,14 +65,21 @@ pub(super) struct Calls {
     served_count: Cell<usize>,
     /// Orders the requests, and separately the responses, that wait for room in a peer's send queue.
     turns: RefCell<BTreeMap<ReplicaId, Rc<[Mutex<()>; 2]>>>,
-    /// The senders and ids of the latest `Write` requests, which are not idempotent.
+    /// The senders and ids of the latest `Write` and `Evaluate` requests, which are not idempotent.
     recent_writes: RefCell<VecDeque<(ReplicaId, u64)>>,
 }
 
 impl Calls {
     /// Records a received request, and returns whether it is a write that was received before.
-    fn is_duplicate_write(&self, from: ReplicaId, request: &Request) -> bool {
-        if !matches!(request.operation, Some(Operation::Write(_))) {
+    fn is_duplicate_write(
+        &self,
+        from: ReplicaId,
+        request: &Request,
+        typed: Option<&TypedOperation>,
+    ) -> bool {
+        if !matches!(request.operation, Some(Operation::Write(_)))
+            && !matches!(typed, Some(TypedOperation::Evaluate(_)))
+        {
             return false;
         }
         let mut recent = self.recent_writes.borrow_mut();
@@ -53,22 +94,25 @@ impl Calls {
 
 impl MultiMaster {
     pub(crate) fn receive(self: &Rc<Self>, from: ReplicaId, name: &str, message: Message) {
-        match message {
-            Message::Request(request) if !self.calls.is_duplicate_write(from, &request) => {
-                self.placement.compare_maps(from, name, request.map_epoch);
-                let this = Rc::clone(self);
-                drop(start(is_read(&request), async move {
-                    let response = this.respond(request, true).await;
-                    let deadline = this.deadline();
-                    this.send(from, Message::Response(response), deadline).await;
-                }));
-            }
+        let (request, typed) = match message {
+            Message::Request(request) => (request, None),
+            Message::TypedRequest(typed) => (typed.request, typed.operation),
             Message::Response(response) => {
                 self.placement.compare_maps(from, name, response.map_epoch);
-                self.calls.waiting.complete(response.id, response);
+                return self.calls.waiting.complete(response.id, response);
             }
-            _ => (),
+            _ => return,
+        };
+        if self.calls.is_duplicate_write(from, &request, typed.as_ref()) {
+            return;
         }
+        self.placement.compare_maps(from, name, request.map_epoch);
+        let this = Rc::clone(self);
+        drop(start(is_read(&request), async move {
+            let response = this.respond(request, typed, true).await;
+            let deadline = this.deadline();
+            this.send(from, Message::Response(response), deadline).await;
+        }));
     }
 
     /// Returns the deadline of a request to the replicas that starts now.
@@ -94,19 +138,24 @@ impl MultiMaster {
         self: &Rc<Self>,
         node: ReplicaId,
         layout: &Layout,
-        operation: Operation,
+        action: impl Into<Action>,
         deadline: Deadline,
     ) -> Result<Response> {
+        let (operation, typed) = match action.into() {
+            Action::Basic(operation) => (Some(operation), None),
+            Action::Typed(typed) => (None, Some(typed)),
+            Action::Delta { merge, .. } => (Some(Operation::Merge(merge)), None),
+        };
         let request = Request {
             keyspace: layout.shard.keyspace.0.into(),
             shard: layout.shard.shard.into(),
             generation: layout.generation,
             is_unfenced: layout.is_unfenced,
-            operation: Some(operation),
+            operation,
             ..Request::default()
         };
         loop {
-            match self.call_once(node, request.clone(), deadline).await {
+            match self.call_once(node, request.clone(), typed.clone(), deadline).await {
                 Err(error)
                     if matches!(error.kind(), ErrorKind::TryAgain | ErrorKind::Busy)
                         && self.is_current(layout) =>
@@ -130,6 +179,7 @@ impl MultiMaster {
         self: &Rc<Self>,
         node: ReplicaId,
         request: Request,
+        typed: Option<TypedOperation>,
         deadline: Deadline,
     ) -> Result<Response> {
         let request = Request { map_epoch: self.peers.map_epoch(), ..request };
@@ -137,7 +187,8 @@ impl MultiMaster {
         let response = if self.context.is_self(node) {
             // In its own task, so that a timeout does not interrupt a write.
             let this = Rc::clone(self);
-            match start(is_read(&request), async move { this.respond(request, false).await }) {
+            match start(is_read(&request), async move { this.respond(request, typed, false).await })
+            {
                 Either::Left(response) => Some(response),
                 Either::Right(task) => {
                     timeouts.wait(deadline, || Outlook::INTERNAL, task).await.flatten()
@@ -146,7 +197,12 @@ impl MultiMaster {
         } else {
             let (id, receiver) = waiting.register(());
             let _guard = waiting.guard(id);
-            if !self.send(node, Message::Request(Request { id, ..request }), deadline).await {
+            let request = Request { id, ..request };
+            let message = match typed {
+                None => Message::Request(request),
+                operation => Message::TypedRequest(Box::new(TypedRequest { request, operation })),
+            };
+            if !self.send(node, message, deadline).await {
                 return Err(self.not_reachable(node));
             }
             timeouts
@@ -189,11 +245,16 @@ impl MultiMaster {
         task.await.unwrap_or(false)
     }
 
-    async fn respond(self: &Rc<Self>, request: Request, is_remote: bool) -> Response {
+    async fn respond(
+        self: &Rc<Self>,
+        request: Request,
+        typed: Option<TypedOperation>,
+        is_remote: bool,
+    ) -> Response {
         let (id, served_count) = (request.id, &self.calls.served_count);
         served_count.update(|count| count + 1);
         let result = match served_count.get() <= SERVED_COUNT_MAX {
-            true => self.serve(request, is_remote).await,
+            true => self.serve(request, typed, is_remote).await,
             false => Err(ErrorKind::Busy.error("a replica has too many requests in progress")),
         };
         served_count.update(|count| count - 1);

@@ -8,14 +8,14 @@ use bytes::Bytes;
 use evenkeel_core::placement::catalog::KeyspaceId;
 use evenkeel_core::placement::slots;
 use evenkeel_wire::error::ErrorKind;
-use evenkeel_wire::peer::multi_master::Write;
 use evenkeel_wire::reply::Reply;
 
 use super::commands::{Versions, check};
 use super::coordinator::Call;
-use super::{MultiMaster, Result, encode_vector, is_deleted};
+use super::replacement::Replacement;
+use super::{MultiMaster, Result, is_deleted};
 use crate::api::Execution;
-use crate::command::properties::{CONDITIONAL, DELETES, MULTI_MASTER, OVERWRITES};
+use crate::command::properties::{DELETES, MULTI_MASTER, OVERWRITES};
 use crate::command::{Invocation, Statement};
 use crate::evaluation::{Done, REPLY_SIZE_MAX, Seen, View, reply_too_large, value_size};
 use crate::pipeline::{Kind, PipelineOrder, Slots};
@@ -63,9 +63,8 @@ impl MultiMaster {
         order: &PipelineOrder,
     ) -> Execution {
         let key = statements.iter().flat_map(Statement::keys).next().unwrap_or_default();
-        let is_suited = |command: Invocation<'_>| {
-            command.has(MULTI_MASTER) && !command.has(CONDITIONAL) && command.keys().eq([key])
-        };
+        let is_suited =
+            |command: Invocation<'_>| self.refusal(&command).is_none() && command.keys().eq([key]);
         if !statements.iter().all(|it| it.command().is_some_and(is_suited)) {
             return Execution::Done(conflict());
         }
@@ -83,12 +82,20 @@ impl MultiMaster {
         statements: &[Statement],
     ) -> Result<Reply> {
         check(key, 0)?;
-        let versions = Rc::clone(self).read(call, key.clone(), false).await?;
+        let commands = || statements.iter().filter_map(Statement::command);
+        let read = match commands().all(|command| command.has(MULTI_MASTER)) {
+            true => Some(Rc::clone(self).read(call, key.clone(), false).await?),
+            false => None,
+        };
+        let Some(versions) = read.filter(|versions| versions.is_plain()) else {
+            let commands = commands().map(Invocation::into_owned).collect();
+            return self.run_all_on_replica(call, key.clone(), commands).await.map(Reply::Array);
+        };
         let (ttls, now_ms) = (self.ttls(call.keyspace), self.now_ms());
-        let stored = Versions { by_key: [(key.clone(), versions.clone())].into(), ttls };
+        let stored = Versions::new([(key.clone(), versions.clone())].into(), ttls, now_ms);
         let mut progress = Progress { stored, written: None };
         let (mut replies, mut size, mut hits) = (Vec::new(), 0, Vec::new());
-        for command in statements.iter().filter_map(Statement::command) {
+        for command in commands() {
             if !command.is_write() {
                 hits.push(progress.is_live(key, now_ms));
             }
@@ -101,14 +108,7 @@ impl MultiMaster {
         }
         let is_needed = |written: &Written| written.value.is_some() || !is_deleted(&versions);
         if let Some(Written { value, expires_at_ms }) = progress.written.filter(is_needed) {
-            let write = Write {
-                key: key.clone(),
-                value,
-                expires_at_ms,
-                context: encode_vector(versions.context()),
-                replaces_all: true,
-                after: versions.latest().map_or(0, |sibling| sibling.timestamp.0),
-            };
+            let write = Replacement::of(key.clone(), &versions, value, expires_at_ms);
             Rc::clone(self).write_version(call, write).await?;
         }
         if let Some(replica) = self.replica(call.keyspace) {

@@ -6,16 +6,20 @@ use std::rc::Rc;
 use bytes::Bytes;
 use evenkeel_core::placement::catalog::{Conflicts, KeyspaceId, ShardId};
 use evenkeel_core::planted::PlantedBug;
-use evenkeel_engine::version::{Sibling, Timestamp, VersionSet, VersionVector};
+use evenkeel_engine::version::{Sibling, Timestamp, VersionSet};
 use evenkeel_wire::error::{ErrorKind, Outcome};
-use evenkeel_wire::peer::multi_master::{Hashes, List, Merge, Operation, Request, Response, Write};
+use evenkeel_wire::peer::multi_master::{
+    Hashes, List, Merge, Operation, Request, Response, TypedOperation, Write,
+};
 
 use super::layout::Layout;
+use super::replacement::Replaced;
 use super::replica::{Replica, positions, yield_at};
 use super::shard::Shard;
+use super::typed::{Received, encode_for_read};
 use super::{
-    MultiMaster, Result, WRITTEN_BYTES_MAX, WRITTEN_COUNT_MAX, decode_set, decode_vector, digest,
-    encode_set, encode_vector, is_deleted, malformed,
+    MultiMaster, Result, WRITTEN_BYTES_MAX, WRITTEN_COUNT_MAX, decode_vector, digest, encode_set,
+    encode_vector, is_deleted, malformed,
 };
 use crate::diagnostics::buggify::batch_limit;
 use crate::protocol_events::{VersionEvent, has_listener};
@@ -30,6 +34,7 @@ impl MultiMaster {
     pub(super) async fn serve(
         self: &Rc<Self>,
         request: Request,
+        typed: Option<TypedOperation>,
         is_remote: bool,
     ) -> Result<Response> {
         let keyspace = KeyspaceId(request.keyspace as u16);
@@ -46,32 +51,12 @@ impl MultiMaster {
         let layout = layout.unfenced_if(request.is_unfenced);
         let shard = &replica.shards[usize::from(id.shard)];
         let (actor, was_incomplete) = (shard.stored().actor, shard.stored().is_incomplete);
-        let versions = |versions| Response { versions, ..Response::default() };
-        let response = match request.operation.ok_or_else(malformed)? {
-            Operation::Read(key) => {
-                let locked = replica.lock(&key).await?;
-                // A read of an earlier generation is refused like a write.
-                let _is_current = shard.begin_write(&layout)?;
-                Ok(versions(encode_set(&locked.versions)))
+        let response = match (request.operation, typed) {
+            (Some(operation), _) => self.serve_basic(&replica, shard, &layout, operation).await,
+            (None, Some(typed)) => {
+                Box::pin(self.serve_typed(&replica, shard, &layout, typed)).await
             }
-            Operation::Write(write) => {
-                Box::pin(self.write(&replica, shard, &layout, write)).await.map(versions)
-            }
-            Operation::Merge(merge) => {
-                Box::pin(self.merge(&replica, shard, &layout, merge)).await.map(versions)
-            }
-            Operation::List(range) => Box::pin(list(&replica, shard, &layout, range)).await,
-            Operation::Hashes(range) => Box::pin(hashes(&replica, shard, &layout, range)).await,
-            Operation::Advance(advance) => {
-                let floor = decode_vector(&advance.floor)?;
-                let extend = shard.update(&replica.store, |stored| {
-                    if stored.actor == advance.actor {
-                        stored.floor.join(&floor);
-                    }
-                });
-                Box::pin(extend).await.map(|()| Response::default())
-            }
-            Operation::Repair(()) => Box::pin(self.repair(&replica, &layout)).await,
+            (None, None) => Err(malformed()),
         };
         // The caller repeats a request that the local store was not ready for.
         let response = response.map_err(|error| match error.kind() {
@@ -84,6 +69,60 @@ impl MultiMaster {
         Ok(Response { actor, is_incomplete, ..response })
     }
 
+    async fn serve_basic(
+        self: &Rc<Self>,
+        replica: &Replica,
+        shard: &Shard,
+        layout: &Layout,
+        operation: Operation,
+    ) -> Result<Response> {
+        match operation {
+            Operation::Read(key) => {
+                let versions = replica.lock_root(&key).await?.versions;
+                // A read of an earlier generation is refused like a write.
+                let _is_current = shard.begin_write(layout)?;
+                Ok(response_with(encode_for_read(&versions)))
+            }
+            Operation::Write(write) => {
+                Box::pin(self.write(replica, shard, layout, write)).await.map(response_with)
+            }
+            Operation::Merge(merge) => {
+                Box::pin(self.merge(replica, shard, layout, merge)).await.map(response_with)
+            }
+            Operation::List(range) => Box::pin(list(replica, shard, layout, range)).await,
+            Operation::Hashes(range) => Box::pin(hashes(replica, shard, layout, range)).await,
+            Operation::Advance(advance) => {
+                let floor = decode_vector(&advance.floor)?;
+                let extend = shard.update(&replica.store, |stored| {
+                    if stored.actor == advance.actor {
+                        stored.floor.join(&floor);
+                    }
+                });
+                Box::pin(extend).await.map(|()| Response::default())
+            }
+            Operation::Repair(()) => Box::pin(self.repair(replica, layout)).await,
+        }
+    }
+
+    async fn serve_typed(
+        &self,
+        replica: &Replica,
+        shard: &Shard,
+        layout: &Layout,
+        operation: TypedOperation,
+    ) -> Result<Response> {
+        match operation {
+            TypedOperation::ReadWhole(key) => {
+                let locked = replica.lock(&key).await?;
+                let _is_current = shard.begin_write(layout)?;
+                Ok(response_with(encode_set(&locked.versions)))
+            }
+            TypedOperation::Evaluate(request) => {
+                Ok(self.serve_commands(replica, shard, layout, request).await?.into_response())
+            }
+        }
+    }
+
     /// Stores a new version, and returns all versions of its key.
     async fn write(
         &self,
@@ -93,8 +132,8 @@ impl MultiMaster {
         write: Write,
     ) -> Result<Bytes> {
         let Write { key, value, expires_at_ms, context, replaces_all, after } = write;
-        let mut flags = &context[..];
-        let mut replaced = VersionVector::decode(&mut flags).ok_or_else(malformed)?;
+        let Replaced { context: mut replaced, increments, is_restore } =
+            Replaced::decode(context).ok_or_else(malformed)?;
         let mut locked = replica.lock(&key).await?;
         let ticket = shard.begin_write(layout)?;
         let mut versions = locked.versions.clone();
@@ -102,18 +141,22 @@ impl MultiMaster {
         if replaces_all || is_deleted(&versions) || replica.conflicts == Conflicts::Lww {
             replaced.join(versions.context());
         }
-        let dot = shard.next_dot(&replica.store, &ticket).await?;
+        let dot = ticket.next_dot(&replica.store).await?;
         let latest = versions.latest().map(|sibling| sibling.timestamp).unwrap_or_default();
         let (now_ms, after) = (self.now_ms(), latest.max(Timestamp(after)));
         if now_ms < latest.ms() && PlantedBug::AheadClockWins.is_planted() {
             return Ok(encode_set(&versions));
         }
         let timestamp = self.clock.borrow_mut().tick(now_ms, after);
+        versions.reset_seen(&increments, dot);
         versions.write(&replaced, Sibling { dot, timestamp, value, expires_at_ms });
+        if PlantedBug::ResetPurgedEarly.is_planted() {
+            versions.purge_resets(&versions.context().clone());
+        }
         // The other replicas judge by their own clocks whether the value has expired.
         let encoded = encode_set(&versions);
         versions.discard_expired(now_ms);
-        if flags != [Write::RESTORE_FLAG] {
+        if !is_restore {
             check_written(&locked.versions, &versions, dot.actor)?;
         }
         replica.emit(&key, VersionEvent::Written { dot, replaced: &replaced });
@@ -136,14 +179,14 @@ impl MultiMaster {
         layout: &Layout,
         merge: Merge,
     ) -> Result<Bytes> {
-        let mut versions = decode_set(&merge.versions)?;
-        let received = merge.returns_newer.then(|| digest(&merge.key, &versions));
-        if let Some(latest) = versions.latest() {
+        let theirs = [Received::decode(&merge.versions)?];
+        let received = merge.returns_newer.then(|| digest(&merge.key, theirs[0].versions()));
+        if let Some(latest) = theirs[0].versions().latest() {
             self.clock.borrow_mut().observe(self.now_ms(), latest.timestamp);
         }
-        let mut locked = replica.lock(&merge.key).await?;
+        let merged = Received::lock_and_merge(&theirs, replica, &merge.key).await?;
+        let (mut locked, mut versions) = merged.ok_or_else(|| ErrorKind::Conflict.error(""))?;
         let _ticket = shard.begin_write(layout)?;
-        versions.merge(&locked.versions);
         if replica.dead_from_ms(&versions) == Some(0)
             && PlantedBug::TombstonePurgedEarly.is_planted()
         {
@@ -159,6 +202,10 @@ impl MultiMaster {
         let is_newer = received.is_some_and(|it| it != digest(&merge.key, &locked.versions));
         Ok(if is_newer { encode_set(&locked.versions) } else { Bytes::new() })
     }
+}
+
+fn response_with(versions: Bytes) -> Response {
+    Response { versions, ..Response::default() }
 }
 
 /// Checks the limits on the siblings that one actor has written. A restored key may be past them, and
@@ -190,7 +237,7 @@ async fn list(replica: &Replica, shard: &Shard, layout: &Layout, list: List) -> 
     let (keys, end) = replica.keys(range, count).await?;
     let mut sets = Vec::new();
     for (index, key) in keys.iter().enumerate() {
-        let versions = replica.lock(key).await?.versions;
+        let versions = replica.lock_root(key).await?.versions;
         sets.push(versions.without_values().encode(&floor).into());
         yield_at(index + 1).await;
     }

@@ -7,7 +7,7 @@
 //! that has lost data takes a new actor.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes};
@@ -53,6 +53,8 @@ pub(super) struct Shard {
     next_ticket: Cell<u64>,
     /// The keys that will have no value from some time on, with their causal contexts.
     pub(super) dead: RefCell<BTreeMap<(u64, Bytes), VersionVector>>,
+    /// The keys that have a value, and resets to purge.
+    pub(super) with_resets: RefCell<BTreeSet<Bytes>>,
 }
 
 /// Marks a write as in progress until it is dropped.
@@ -101,6 +103,7 @@ impl Shard {
             writes: RefCell::default(),
             next_ticket: Cell::default(),
             dead: RefCell::default(),
+            with_resets: RefCell::default(),
         }
     }
 
@@ -179,16 +182,6 @@ impl Shard {
         Ok(Ticket(self, ticket))
     }
 
-    /// Returns the dot for a write in progress.
-    pub(super) async fn next_dot(&self, store: &LocalStore, _: &Ticket<'_>) -> Result<Dot> {
-        while self.stored().reserved <= self.last_counter.get() {
-            let reserved = self.last_counter.get() + RESERVED_COUNT;
-            Box::pin(self.update(store, |it| it.reserved = it.reserved.max(reserved))).await?;
-        }
-        self.last_counter.update(|counter| counter + 1);
-        Ok(Dot { actor: self.stored().actor, counter: self.last_counter.get() })
-    }
-
     /// Refuses the writes of earlier generations from now on, and waits for those in progress.
     pub(super) async fn fence(&self, store: &LocalStore, generation: u64) -> Result<()> {
         self.update(store, |stored| stored.generation = stored.generation.max(generation)).await?;
@@ -197,6 +190,19 @@ impl Shard {
             runtime::sleep(POLL_INTERVAL).await;
         }
         Ok(())
+    }
+}
+
+impl Ticket<'_> {
+    /// Returns a new dot for the write in progress.
+    pub(super) async fn next_dot(&self, store: &LocalStore) -> Result<Dot> {
+        let shard = self.0;
+        while shard.stored().reserved <= shard.last_counter.get() {
+            let reserved = shard.last_counter.get() + RESERVED_COUNT;
+            Box::pin(shard.update(store, |it| it.reserved = it.reserved.max(reserved))).await?;
+        }
+        shard.last_counter.update(|counter| counter + 1);
+        Ok(Dot { actor: shard.stored().actor, counter: shard.last_counter.get() })
     }
 }
 

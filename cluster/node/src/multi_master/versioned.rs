@@ -1,6 +1,6 @@
 //! `VGET`, `VSET` and `VDEL`, which show and resolve siblings.
 //!
-//! A client's context is hexadecimal: 8 latest timestamp, version vector, 8 checksum. The checksum also
+//! A client's context is hexadecimal: 8 latest timestamp, `Replaced`, 8 checksum. The checksum also
 //! covers the keyspace and the key, because the context of another key could discard unseen writes.
 
 use std::rc::Rc;
@@ -8,16 +8,17 @@ use std::rc::Rc;
 use bytes::{Buf, Bytes};
 use evenkeel_core::placement::catalog::{Conflicts, KeyspaceId};
 use evenkeel_core::placement::slots;
-use evenkeel_engine::version::{Sibling, VersionSet, VersionVector};
+use evenkeel_engine::version::{Sibling, VersionSet};
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::peer::multi_master::Write;
 use evenkeel_wire::reply::Reply;
 
 use super::commands::check;
 use super::coordinator::Call;
-use super::{MultiMaster, Result, encode_vector, stable_hash};
+use super::replacement::{Replaced, Replacement};
+use super::{MultiMaster, Result, stable_hash, string_siblings};
 use crate::api::{Execution, VersionedCommand, VersionedExpiry};
-use crate::evaluation::with_jitter;
+use crate::evaluation::{WRONG_TYPE, with_jitter};
 use crate::pipeline::{Kind, PipelineOrder, Slots};
 
 /// The context of a client that has read nothing.
@@ -73,24 +74,28 @@ impl MultiMaster {
                 }
             };
             let expires_at_ms = if value.is_some() { expires_at_ms } else { 0 };
-            let flag = is_restore.then_some(Write::RESTORE_FLAG);
-            let context = encode_vector(&replaced).into_iter().chain(flag).collect();
+            let context = Replaced { is_restore, ..replaced }.encode().into();
             let (key, value) = (key.clone(), value.clone());
             let write = Write { key, value, expires_at_ms, context, replaces_all: false, after };
-            Rc::clone(&this).write_version(call, write).await.map(|()| Reply::OK)
+            Rc::clone(&this)
+                .write_version(call, Replacement { write, lacks_increments: false })
+                .await
+                .map(|()| Reply::OK)
         })
     }
 
     async fn get(self: Rc<Self>, call: Call, key: Bytes, details: bool) -> Result<Reply> {
         check(&key, 0)?;
         let versions = Rc::clone(&self).read(call, key.clone(), false).await?;
-        let mut siblings: Vec<&Sibling> = versions.siblings().iter().collect();
+        let now_ms = self.now_ms();
+        let Ok(mut siblings) = string_siblings(&versions, now_ms) else {
+            return Ok(Reply::error(WRONG_TYPE));
+        };
         siblings.sort_by_key(|sibling| std::cmp::Reverse((sibling.timestamp, sibling.dot)));
         let conflicts = self.placement.map().catalog().get(call.keyspace).map(|it| it.conflicts);
         if conflicts == Some(Conflicts::Lww) {
             siblings.truncate(1);
         }
-        let now_ms = self.now_ms();
         self.count_read(call.keyspace, &versions, now_ms);
         let describe = |sibling: &Sibling| {
             let value = sibling.value_at(now_ms).cloned().map(Reply::Bulk);
@@ -105,7 +110,7 @@ impl MultiMaster {
         let context = Reply::bulk(print_context(call.keyspace, &key, &versions));
         Ok(Reply::Array(vec![
             context,
-            Reply::Array(siblings.into_iter().filter_map(describe).collect()),
+            Reply::Array(siblings.iter().filter_map(describe).collect()),
         ]))
     }
 }
@@ -117,18 +122,19 @@ fn checksum(keyspace: KeyspaceId, key: &[u8], body: &[u8]) -> [u8; 8] {
 
 fn print_context(keyspace: KeyspaceId, key: &[u8], versions: &VersionSet) -> String {
     let mut bytes = versions.latest().map_or(0, |it| it.timestamp.0).to_le_bytes().to_vec();
-    versions.context().encode(&mut bytes);
+    bytes.extend(Replaced::of(versions).encode());
     bytes.extend(checksum(keyspace, key, &bytes));
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-fn parse_context(keyspace: KeyspaceId, key: &[u8], text: &[u8]) -> Option<(u64, VersionVector)> {
+fn parse_context(keyspace: KeyspaceId, key: &[u8], text: &[u8]) -> Option<(u64, Replaced)> {
     if text == EMPTY_CONTEXT {
-        return Some((0, VersionVector::default()));
+        return Some((0, Replaced::default()));
     }
     let byte = |pair: &[u8]| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok();
     let bytes: Vec<u8> = text.chunks(2).map(byte).collect::<Option<_>>()?;
     let (mut body, found) = bytes.split_last_chunk::<8>()?;
     (*found == checksum(keyspace, key, body)).then_some(())?;
-    Some((body.try_get_u64_le().ok()?, VersionVector::decode(&mut body)?))
+    let after = body.try_get_u64_le().ok()?;
+    Some((after, Replaced::decode(Bytes::copy_from_slice(body))?))
 }

@@ -21,6 +21,8 @@ use evenkeel_engine::store::{Eviction, Rank, Store, UnspilledKey};
 use evenkeel_engine::{DamagedRange, EngineError, Identity, Location, ReadOnlyLog};
 use evenkeel_wire::backup::{Entry, PartBuilder};
 
+use self::multi_master::StoredCopy;
+pub use self::multi_master::append_dump;
 use self::rebuild::LatestWrites;
 use crate::context::{DEFAULT_ID, Shards, StoreId};
 use crate::placement::shard_voters;
@@ -301,12 +303,13 @@ impl Export {
         write: &mut impl FnMut(&[u8]) -> Result<(), E>,
     ) -> Result<(), E> {
         let mut parts: Vec<PartBuilder> = Vec::new();
+        let multi_master = multi_master.map(|entry| StoredCopy::new(entry, keys));
         for in_record in keys.chunk_by(|left, right| left.pointer.0 == right.pointer.0) {
             let payload = self.log.read(in_record[0].pointer.0).await;
             let batch = payload.as_ref().and_then(|payload| Batch::decode(payload).ok());
             let operations = Vec::from_iter(batch.iter().flat_map(Batch::typed_operations));
             for KeyPointer { key: wanted, expires_at_ms, pointer: (_, index), .. } in in_record {
-                match (operations.get(*index as usize), multi_master) {
+                match (operations.get(*index as usize), &multi_master) {
                     (Some(&(Operation::Put { key, value, .. }, value_type)), None)
                         if key == wanted =>
                     {
@@ -317,14 +320,14 @@ impl Export {
                             value_type,
                         );
                     }
-                    (Some(&(Operation::Put { key, value, .. }, _)), Some(entry))
+                    (Some(&(Operation::Put { key, value, .. }, _)), Some(copy))
                         if key == wanted =>
                     {
-                        multi_master::append(&mut parts, entry, (wanted, value), report);
+                        copy.append(&mut self.log, &mut parts, (wanted, value), report).await;
                     }
                     _ => report.add_unreadable(wanted),
                 }
-                if 1 < parts.len() {
+                while 1 < parts.len() {
                     write(&parts.remove(0).finish())?;
                 }
             }

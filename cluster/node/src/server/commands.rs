@@ -275,7 +275,9 @@ impl Node {
                 })
             }
             Route::MultiMaster(id) if command.returns_values() => {
-                values_size(command.keys(), |key| Some(self.multi_master.value_size(id, key)))
+                values_size(command.keys(), |key| {
+                    Some(self.multi_master.value_size(id, key, command.returned_count()))
+                })
             }
             _ => self.reply_sizes.reply_size(route, command),
         }

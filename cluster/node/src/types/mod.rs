@@ -2,5 +2,6 @@
 //! through their `Evaluation`, change it and save it.
 
 pub(crate) mod collection;
+pub(crate) mod detached;
 pub(crate) mod geohash;
 pub(crate) mod string;

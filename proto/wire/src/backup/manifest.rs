@@ -15,7 +15,7 @@
 //!
 //! Offsets and frame numbers restart at 0 in each stream. A stream's id is derived from the
 //! manifest's, so a stream that was moved or taken from another backup is invalid. The stream of a
-//! multi-master keyspace has one shard, and each of its values is a list of `Sibling`s.
+//! multi-master keyspace has one shard, and each of its strings is a list of `Sibling`s.
 
 use alloc::string::String;
 use alloc::sync::Arc;

@@ -1,19 +1,24 @@
 //! The frames of multi-master replication. Version sets and version vectors are in the encoding of
 //! `evenkeel_engine::version`.
 
+use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
-use core::ops::RangeInclusive;
 
 use bytes::{Bytes, BytesMut};
 use prost::Message as _;
 
+#[doc(hidden)]
+pub use self::typed::{Command, Evaluate, Evaluated, TypedOperation, TypedRequest};
 use super::{PeerError, encode_body};
+
+mod typed;
 
 const REQUEST: u8 = 20;
 const RESPONSE: u8 = 21;
+const TYPED_REQUEST: u8 = 35;
 
-pub(super) const KINDS: RangeInclusive<u8> = REQUEST..=RESPONSE;
+pub(super) const KINDS: [u8; 3] = [REQUEST, RESPONSE, TYPED_REQUEST];
 
 /// A message of multi-master replication.
 #[derive(Debug, Clone, PartialEq)]
@@ -23,6 +28,9 @@ pub enum Message {
     Request(Request),
     /// Its result.
     Response(Response),
+    /// A request on a counter or a collection, which is sent only from cluster version 5 on.
+    #[doc(hidden)]
+    TypedRequest(Box<TypedRequest>),
 }
 
 /// A request to a replica of a shard.
@@ -55,7 +63,7 @@ pub struct Request {
 /// What a replica is asked to do.
 #[derive(Clone, PartialEq, prost::Oneof)]
 pub enum Operation {
-    /// Return the versions of this key.
+    /// Return the versions of this key. Those of a large collection are abridged.
     #[prost(bytes, tag = "6")]
     Read(Bytes),
     /// Store a new version, and return the key's versions.
@@ -91,7 +99,8 @@ pub struct Write {
     /// Expiry time in Unix milliseconds, or 0 for none.
     #[prost(uint64, tag = "3")]
     pub expires_at_ms: u64,
-    /// The version vector of the versions to replace, optionally followed by `RESTORE_FLAG`.
+    /// The version vector of the versions to replace, optionally followed by `RESTORE_FLAG` or 0, and that by
+    /// the increments to remove.
     #[prost(bytes = "bytes", tag = "4")]
     pub context: Bytes,
     /// Whether to replace all versions that the replica has, too.
@@ -108,7 +117,7 @@ pub struct Merge {
     /// The key.
     #[prost(bytes = "bytes", tag = "1")]
     pub key: Bytes,
-    /// Its version set.
+    /// Its version set, or a delta. A replica that lacks the writes before a delta fails with `CONFLICT`.
     #[prost(bytes = "bytes", tag = "2")]
     pub versions: Bytes,
     /// Whether to return the result if it has other siblings than `versions`.
@@ -219,16 +228,22 @@ impl Message {
         match self {
             Message::Request(body) => encode_body(REQUEST, body, target),
             Message::Response(body) => encode_body(RESPONSE, body, target),
+            Message::TypedRequest(body) => encode_body(TYPED_REQUEST, body, target),
         }
     }
 
     pub(super) fn kind(&self) -> u8 {
-        if matches!(self, Message::Request(_)) { REQUEST } else { RESPONSE }
+        match self {
+            Message::Request(_) => REQUEST,
+            Message::Response(_) => RESPONSE,
+            Message::TypedRequest(_) => TYPED_REQUEST,
+        }
     }
 
     pub(super) fn decode(kind: u8, body: Bytes) -> Result<Message, PeerError> {
         match kind {
             REQUEST => Request::decode(body).map(Message::Request),
+            TYPED_REQUEST => Box::decode(body).map(Message::TypedRequest),
             _ => Response::decode(body).map(Message::Response),
         }
         .map_err(|source| PeerError::Body { kind, source })

@@ -30,6 +30,8 @@ fn a_downloaded_backup_restores_keyspaces_keys_and_siblings() {
     for value in ["milk", "eggs"] {
         api.put(&format!("{cart}?context={context}"), value);
     }
+    let hash = ["SELECT multi-master", "DEL k00002", "HSET k00002 milk 2"];
+    source.connect().ask_all(hash.into_iter().map(str::to_owned));
 
     check_key_count(api, &source.temp, 3 * keys.len());
     let (file, address) = (source.path("backup"), format!("127.0.0.1:{}", target.resp_port));
@@ -40,6 +42,8 @@ fn a_downloaded_backup_restores_keyspaces_keys_and_siblings() {
         assert!(restored.get_json(&key_path(keyspace, "k00000"))["expires_at_ms"].is_u64());
     }
     assert_eq!(restored.get_json("/v1/keyspaces/local")["node_keys"], 0);
+    let hash = restored.get_json("/v1/keyspaces/multi-master/elements/k00002");
+    assert_eq!([&hash["elements"][0]["field"], &hash["elements"][0]["value"]], ["milk", "2"]);
     let siblings = restored.get_json(&cart)["siblings"].clone();
     assert_eq!([&siblings[0]["value"], &siblings[1]["value"]], ["eggs", "milk"]);
     assert_eq!(info(&mut source.connect(), "snapshots_held"), 0);

@@ -127,7 +127,7 @@ impl Batcher {
 
     fn begin(&mut self, Key { database, name, expires_at_ms, .. }: Key, kind: Kind) {
         let Some(keyspace) = self.targets.by_database.get(&database) else { return };
-        let limit = keyspace.as_ref().and_then(|it| self.targets.collection_limit(it));
+        let limit = keyspace.as_ref().and_then(|it| self.targets.collection_limit(it, kind));
         if self.database.replace(database) != Some(database) {
             let select = Work::Select(database, keyspace.clone().map(Box::new));
             self.flush();

@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 
 use evenkeel_core::placement::catalog::{MEMORY_AUTO, Mode, VERSION_BULK_WORK};
 use evenkeel_engine::limits::VALUE_SIZE_MAX;
+use evenkeel_node::api::keyspace_limits::MULTI_MASTER_COLLECTION_SIZE_MAX;
 use evenkeel_node::api::redis_port::{DATABASE_COUNT, database_name};
 use evenkeel_node::api::{KEYSPACE_CACHE, KEYSPACE_DEFAULT, KEYSPACE_NAMES};
+use evenkeel_rdb::Kind;
 use evenkeel_wire::backup::Keyspace;
 
 use super::ImportArguments;
@@ -94,9 +96,19 @@ impl Targets {
     }
 
     /// Returns a size at which a keyspace is sure to refuse a collection, and the reason.
-    pub(super) fn collection_limit(&self, keyspace: &Keyspace) -> Option<(usize, &'static str)> {
+    pub(super) fn collection_limit(
+        &self,
+        keyspace: &Keyspace,
+        kind: Kind,
+    ) -> Option<(usize, &'static str)> {
         match keyspace.mode().parse() {
-            Ok(Mode::MultiMaster) => Some((0, "a multi-master keyspace holds only strings")),
+            Ok(Mode::MultiMaster) if matches!(kind, Kind::List | Kind::Stream) => {
+                Some((0, "a multi-master keyspace holds no lists or streams"))
+            }
+            Ok(Mode::MultiMaster) => Some((
+                MULTI_MASTER_COLLECTION_SIZE_MAX,
+                "a collection in a multi-master keyspace has at most 2 MiB",
+            )),
             Ok(Mode::Paxos | Mode::Raft) if !keyspace.replication.contains("+range") => None,
             Ok(Mode::PrimaryReplica) if keyspace.memory_bytes_max == MEMORY_AUTO => None,
             Ok(Mode::PrimaryReplica) if !self.is_old => Some((
@@ -151,7 +163,7 @@ fn find(existing: &[Keyspace], name: &str, replaces: bool) -> Result<Option<Keys
         ),
         Some(Mode::MultiMaster) if !replaces => (
             "is multi-master, so a write cannot keep an existing key",
-            "Pass --replace. Only strings are imported there.",
+            "Pass --replace. Lists and streams are not imported there.",
         ),
         _ => return Ok(found.cloned()),
     };

@@ -1,14 +1,15 @@
-//! Reads a multi-master keyspace for a backup, with `SCAN` and `VGET` at the level `quorum`.
+//! Reads a multi-master keyspace for a backup, with `SCAN`, `VGET` and `DUMP` at the level `quorum`.
 //!
 //! Such a keyspace has no log to take a snapshot of, so each key is read at its own point in time.
 
 use bytes::Bytes;
 use evenkeel_client::snapshot::SnapshotClient;
 use evenkeel_client::{Client, ClientError};
-use evenkeel_gateway::backup::SCAN_COUNT;
 pub(super) use evenkeel_gateway::backup::is_multi_master;
+use evenkeel_gateway::backup::{Dump, SCAN_COUNT};
 use evenkeel_node::command::scan;
 use evenkeel_wire::backup::Sibling;
+use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 
 /// A scan of a keyspace through one node.
@@ -57,18 +58,41 @@ impl Scan {
         Ok((next, keys.ok_or_else(unexpected_reply)?))
     }
 
-    /// Returns the siblings of each key, oldest first.
+    /// Returns the siblings of each key, oldest first, and the collections among the keys.
     pub(super) async fn siblings(
         &mut self,
         keys: &[Bytes],
-    ) -> Result<Vec<Vec<Sibling>>, ClientError> {
+    ) -> Result<(Vec<Vec<Sibling>>, Vec<Dump>), ClientError> {
         let words: Vec<[&[u8]; 3]> = keys.iter().map(|key| read_command(key)).collect();
         let commands: Vec<&[&[u8]]> = words.iter().map(|words| &words[..]).collect();
-        let parse = |reply: Reply| match reply {
+        let (mut siblings, mut collections) = (Vec::new(), Vec::new());
+        for (key, reply) in keys.iter().zip(self.client.paced_pipeline(&commands).await?) {
+            siblings.push(match reply {
+                _ if reply.error_kind() == Some(ErrorKind::WrongType) => {
+                    collections.push(key);
+                    Vec::new()
+                }
+                Reply::Error(text) => return Err(ClientError::Server(text)),
+                reply => parse_siblings(&reply).ok_or_else(unexpected_reply)?.1,
+            });
+        }
+        Ok((siblings, self.dumps(&collections).await?))
+    }
+
+    async fn dumps(&mut self, keys: &[&Bytes]) -> Result<Vec<Dump>, ClientError> {
+        let words: Vec<[&[u8]; 2]> =
+            keys.iter().flat_map(|key| [[b"DUMP", &key[..]], [b"PEXPIRETIME", &key[..]]]).collect();
+        let commands: Vec<&[&[u8]]> = words.iter().map(|words| &words[..]).collect();
+        let mut replies = self.client.paced_pipeline(&commands).await?.into_iter();
+        let mut next = || match replies.next().ok_or_else(unexpected_reply)? {
             Reply::Error(text) => Err(ClientError::Server(text)),
-            reply => Ok(parse_siblings(&reply).ok_or_else(unexpected_reply)?.1),
+            reply => Ok(reply),
         };
-        self.client.paced_pipeline(&commands).await?.into_iter().map(parse).collect()
+        let mut dumps = Vec::new();
+        for key in keys {
+            dumps.extend(Dump::new(key, next()?, &next()?));
+        }
+        Ok(dumps)
     }
 }
 

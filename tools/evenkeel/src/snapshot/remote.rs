@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use evenkeel_client::ClientError;
 use evenkeel_client::snapshot::{self, SnapshotClient, SnapshotInfo, is_retryable};
-use evenkeel_gateway::backup::{DEFAULT_NAME, Source, Step, Stop};
+use evenkeel_gateway::backup::{DEFAULT_NAME, Dump, Source, Step, Stop};
 use evenkeel_node::api::SnapshotBegun;
 use evenkeel_wire::backup::{Keyspace, Sibling};
 
@@ -14,11 +14,12 @@ use crate::failure::Failure;
 pub(super) struct RemoteSource {
     pub(super) client: SnapshotClient,
     scan: Option<Scan>,
+    collections: Vec<Dump>,
 }
 
 impl RemoteSource {
     pub(super) fn new(client: SnapshotClient) -> RemoteSource {
-        RemoteSource { client, scan: None }
+        RemoteSource { client, scan: None, collections: Vec::new() }
     }
 
     /// Runs a step of a scan. After a transient error, the scan starts again at another node.
@@ -82,7 +83,14 @@ impl Source<Failure> for RemoteSource {
         keyspace: &Keyspace,
         keys: &[Bytes],
     ) -> Step<Vec<Vec<Sibling>>, Failure> {
-        self.in_scan(keyspace, async |scan| scan.siblings(keys).await).await
+        let siblings;
+        (siblings, self.collections) =
+            self.in_scan(keyspace, async |scan| scan.siblings(keys).await).await?;
+        Ok(siblings)
+    }
+
+    fn take_collections(&mut self) -> Vec<Dump> {
+        std::mem::take(&mut self.collections)
     }
 
     fn finish(&mut self, _: &Keyspace) -> Result<(), Failure> {

@@ -6,6 +6,7 @@
 
 use evenkeel_runtime::clock;
 use evenkeel_wire::backup::{Entry, Sibling};
+use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 
 use super::multi_master::{parse_siblings, read_command};
@@ -35,6 +36,8 @@ pub(super) struct SiblingsItem {
 #[derive(Debug, PartialEq, Eq)]
 enum Stage {
     Read,
+    /// The key is a collection, which has no causal context.
+    Delete,
     /// Write the sibling with this index, replacing the siblings that the context covers.
     Write {
         index: usize,
@@ -97,7 +100,7 @@ impl Restorable for SiblingsItem {
 
     fn work(&self) -> usize {
         match self.stage {
-            Stage::Read => self.siblings.len() + 2,
+            Stage::Read | Stage::Delete => self.siblings.len() + 2,
             Stage::Write { index, .. } => self.siblings.len() + 1 - index,
             Stage::Persist => 1,
         }
@@ -106,6 +109,7 @@ impl Restorable for SiblingsItem {
     fn command(&self, _if_absent: bool) -> Vec<&[u8]> {
         let (index, context) = match &self.stage {
             Stage::Read => return read_command(&self.key).to_vec(),
+            Stage::Delete => return vec![b"DEL", &self.key],
             Stage::Persist => return vec![b"PERSIST", &self.key],
             Stage::Write { index, context } => (*index, context),
         };
@@ -124,6 +128,11 @@ impl Restorable for SiblingsItem {
         match self.stage {
             Stage::Write { index, .. } => return self.continue_after(index + 1),
             Stage::Persist => return Some(Outcome::Restored),
+            Stage::Delete => return self.continue_after(0),
+            Stage::Read if reply.is_error() => {
+                self.stage = Stage::Delete;
+                return if_absent.then_some(Outcome::Kept);
+            }
             Stage::Read => (),
         }
         let Some((context, found)) = parse_siblings(reply) else {
@@ -143,6 +152,10 @@ impl Restorable for SiblingsItem {
         }
         self.stage = Stage::Write { index: 0, context };
         None
+    }
+
+    fn expects(&self, error: ErrorKind) -> bool {
+        self.stage == Stage::Read && error == ErrorKind::WrongType
     }
 
     fn restart(&mut self) {

@@ -45,8 +45,13 @@ pub(crate) trait Restorable {
     /// Returns the next command. With `if_absent`, an existing key must keep its value.
     fn command(&self, if_absent: bool) -> Vec<&[u8]>;
 
-    /// Takes a reply that is not an error. Returns `None` if the item needs another command.
+    /// Takes a reply that is not an error, or is an expected one. Returns `None` if the item needs another command.
     fn advance(&mut self, reply: &Reply, if_absent: bool) -> Option<Outcome>;
+
+    /// Returns whether `advance` takes this error.
+    fn expects(&self, _error: ErrorKind) -> bool {
+        false
+    }
 
     /// Prepares a retry after a command that failed or has an unknown outcome. The default suits
     /// idempotent commands.
@@ -370,7 +375,7 @@ impl RestoreClient {
         reason: &mut String,
     ) -> Option<Outcome> {
         match reply {
-            Reply::Error(text) => {
+            Reply::Error(text) if !item.expects(ErrorKind::of(&text)) => {
                 if let Some(address) = moved_to(&text) {
                     self.routes.insert(slots::slot(item.key()), address);
                     return None;

@@ -19,7 +19,7 @@ mod keys;
 mod lcs;
 pub(crate) mod leases;
 mod lists;
-mod number;
+pub(crate) mod number;
 pub mod restore;
 mod sampling;
 mod set_algebra;

@@ -8,7 +8,7 @@ use evenkeel_wire::number::{float_text, parse_float};
 /// Number of decimal places that are kept, the same as in Redis.
 const PLACES: usize = 17;
 
-const ONE: i128 = 10i128.pow(PLACES as u32);
+pub(crate) const ONE: i128 = 10i128.pow(PLACES as u32);
 
 /// Returns `value + delta` as text, without an exponent or trailing zeros.
 ///
@@ -18,7 +18,7 @@ const ONE: i128 = 10i128.pow(PLACES as u32);
 ///
 /// # Errors
 /// Returns the error text for the client if an operand is not a number or the sum is not finite.
-pub(super) fn add_float(value: &[u8], delta: &[u8]) -> Result<String, Cow<'static, str>> {
+pub(crate) fn add_float(value: &[u8], delta: &[u8]) -> Result<String, Cow<'static, str>> {
     let numbers = parse_float(value).zip(parse_float(delta));
     let (number, increment) = numbers.ok_or("ERR value is not a valid float")?;
     let sum = number + increment;
@@ -32,7 +32,7 @@ pub(super) fn add_float(value: &[u8], delta: &[u8]) -> Result<String, Cow<'stati
 }
 
 /// Parses a finite decimal number as a rounded multiple of 10^-17. Returns `None` on overflow.
-fn parse_fixed(text: &str) -> Option<i128> {
+pub(crate) fn parse_fixed(text: &str) -> Option<i128> {
     let unsigned = text.strip_prefix(['-', '+']).unwrap_or(text);
     let (mantissa, exponent) = match unsigned.split_once(['e', 'E']) {
         Some((mantissa, exponent)) => (mantissa, exponent.parse().ok()?),
@@ -59,7 +59,7 @@ fn parse_fixed(text: &str) -> Option<i128> {
     Some(if text.starts_with('-') { -sum } else { sum })
 }
 
-fn fixed_to_string(number: i128) -> String {
+pub(crate) fn fixed_to_string(number: i128) -> String {
     let sign = if number < 0 { "-" } else { "" };
     let (whole, fraction) = ((number / ONE).unsigned_abs(), (number % ONE).unsigned_abs());
     let text = format!("{sign}{whole}.{fraction:0PLACES$}");
