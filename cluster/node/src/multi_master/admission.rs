@@ -14,7 +14,7 @@ use super::Result;
 /// Maximum total size of the requests in progress, in bytes.
 const BYTES_MAX: usize = 8 * 1024 * 1024;
 /// A request counts as at least this many bytes, which limits their number.
-const REQUEST_BYTES_MIN: usize = 16 * 1024;
+pub(super) const REQUEST_BYTES_MIN: usize = 16 * 1024;
 /// Maximum number of requests in progress for one hash slot, which a replica serves one at a time.
 const COUNT_PER_SLOT_MAX: usize = 16;
 /// Hash slots share this many limits.

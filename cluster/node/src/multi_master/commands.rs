@@ -16,8 +16,10 @@ use evenkeel_engine::version::VersionSet;
 use evenkeel_engine::version::typed::PAGE_SIZE_MAX;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::error::{ErrorKind, Outcome, RequestError};
+use evenkeel_wire::peer::multi_master::Write;
 use evenkeel_wire::reply::Reply;
 
+use super::batches::WRITE_SIZE_MAX;
 use super::coordinator::Call;
 use super::replacement::Replacement;
 use super::rpc::RETRY_PAUSE;
@@ -27,8 +29,8 @@ use super::{
 };
 use crate::api::Execution;
 use crate::api::keyspace_limits::MULTI_MASTER_COLLECTION_SIZE_MAX;
-use crate::command::Invocation;
 use crate::command::properties::{CHANGES_TTL, CONDITIONAL, DELETES, MULTI_MASTER, OVERWRITES};
+use crate::command::{Invocation, OwnedInvocation};
 use crate::context::{PLACEMENT_GROUP, TtlSettings};
 use crate::evaluation::{Done, REPLY_SIZE_MAX, Seen, Update, View};
 use crate::pipeline::{Caller, Entry, Kind, PipelineOrder};
@@ -133,7 +135,12 @@ impl MultiMaster {
             match owned.borrowed().over_all_keys() {
                 Some(command) => Box::pin(this.run_on_all_keys(call, command, &owned)).await,
                 None if owned.borrowed().has(MULTI_MASTER) => {
-                    this.run(call, &owned.borrowed()).await
+                    if let Some((reply, write)) = this.evaluate_small_set(call, &owned)
+                        && let Some(result) = this.write_in_batch(call, write).await
+                    {
+                        return result.map(|()| reply);
+                    }
+                    Box::pin(this.run(call, &owned.borrowed())).await
                 }
                 None => Box::pin(this.run_on_replica(call, owned.clone())).await,
             }
@@ -284,6 +291,26 @@ impl MultiMaster {
         };
         self.write_all(call, changes.into_iter().map(write).collect()).await?;
         Ok(reply)
+    }
+
+    /// Returns the reply and the write of a command that sets one key to a small value, whatever it holds.
+    fn evaluate_small_set(&self, call: Call, owned: &OwnedInvocation) -> Option<(Reply, Write)> {
+        let command = owned.borrowed();
+        if !command.has(OVERWRITES)
+            || command.keys().count() != 1
+            || WRITE_SIZE_MAX < owned.arguments().iter().map(Bytes::len).sum()
+        {
+            return None;
+        }
+        let now_ms = self.now_ms();
+        let view = Versions::new(BTreeMap::new(), self.ttls(call.keyspace), now_ms);
+        let Done { reply, writes, .. } = command.evaluate(&view, now_ms).ok()?;
+        let [Update { ref key, value: Some(ref value), expires_at_ms, .. }] = writes[..] else {
+            return None;
+        };
+        check(key, value.len()).ok()?;
+        let (key, value) = (owned.share(key), Some(owned.share(value)));
+        Some((reply, Write { key, value, expires_at_ms, ..Write::default() }))
     }
 
     pub(super) fn count_read(&self, keyspace: KeyspaceId, versions: &VersionSet, now_ms: u64) {

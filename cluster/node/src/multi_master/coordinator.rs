@@ -16,7 +16,7 @@ use evenkeel_core::probes::Probe;
 use evenkeel_engine::version::{Timestamp, VersionSet};
 use evenkeel_runtime as runtime;
 use evenkeel_wire::error::{ErrorKind, Outcome, RequestError};
-use evenkeel_wire::peer::multi_master::{Merge, Operation, Response, Write};
+use evenkeel_wire::peer::multi_master::{Merge, Operation, Response, TypedOperation, Write};
 use smallvec::{SmallVec, smallvec};
 
 use super::layout::{Layout, Nodes};
@@ -41,7 +41,11 @@ pub(super) struct Call {
 type Answers = Vec<(ReplicaId, Response)>;
 
 impl MultiMaster {
-    fn layout_of(&self, Call { keyspace, level, .. }: Call, slot: u16) -> Result<Layout> {
+    pub(super) fn layout_of(
+        &self,
+        Call { keyspace, level, .. }: Call,
+        slot: u16,
+    ) -> Result<Layout> {
         let map = self.placement.map();
         let shard = map.catalog().get(keyspace).ok_or_else(dropped)?.shard_of(slot);
         let layout = Layout::of(&map, ShardId { keyspace, shard }).ok_or_else(dropped)?;
@@ -296,7 +300,7 @@ impl MultiMaster {
     /// Sends an operation to all replicas that are not in `done`, and adds those that answer until the
     /// level is met. The other merges continue, and one that fails becomes a hint. Returns the answers
     /// to a read, and the error of a replica that has refused the operation, such as one with a full disk.
-    async fn call_all(
+    pub(super) async fn call_all(
         self: &Rc<Self>,
         call: Call,
         layout: &Layout,
@@ -313,7 +317,7 @@ impl MultiMaster {
         };
         let mut calls: SmallVec<[_; 3]> =
             layout.members().into_iter().filter(|node| !done.contains(node)).map(start).collect();
-        let is_merge = operation.as_merge().is_some();
+        let is_merge = operation.is_merge();
         let (mut answers, mut refusal) = (Vec::new(), None);
         poll_fn(|context| {
             calls.retain_mut(|(node, result)| {
@@ -353,7 +357,9 @@ impl MultiMaster {
             return Box::pin(self.send_delta((*source, node), layout, merge, call.deadline)).await;
         }
         let result = self.call(node, layout, operation.clone(), call.deadline).await;
-        if let (Err(_), Some(merge)) = (&result, operation.as_merge()) {
+        if let (Err(_), Action::Typed(TypedOperation::Batch(batch))) = (&result, operation) {
+            self.add_hints(call, node, batch);
+        } else if let (Err(_), Some(merge)) = (&result, operation.as_merge()) {
             self.add_hint(node, layout.shard, merge.clone());
             if PlantedBug::HintCountsTowardQuorum.is_planted() {
                 return Ok(Response::default());
@@ -387,7 +393,7 @@ impl MultiMaster {
     }
 }
 
-fn not_applied(layout: &Layout, level: Consistency, answered: usize) -> RequestError {
+pub(super) fn not_applied(layout: &Layout, level: Consistency, answered: usize) -> RequestError {
     let shortage = layout.describe_shortage(level, answered);
     ErrorKind::NoReplicas.error(format_args!("{shortage}; nothing was changed"))
 }

@@ -6,6 +6,7 @@
 //! | `typed` | the commands on counters and collections |
 //! | `replacement` | a write with what it replaces |
 //! | `coordinator` | reads and writes a key at a consistency level |
+//! | `batches` | joins the small writes of a round |
 //! | `admission` | makes requests wait while many are in progress |
 //! | `layout` | the replicas of a shard, and which sets of them are quorums |
 //! | `rpc` | sends requests to replicas, on this node or another |
@@ -29,6 +30,7 @@ use evenkeel_runtime as runtime;
 use evenkeel_wire::error::{ErrorKind, RequestError};
 
 use self::admission::Admission;
+use self::batches::Batches;
 use self::hints::Hints;
 use self::local_store::LocalStore;
 use self::replica::Replica;
@@ -51,6 +53,7 @@ pub(crate) use self::typed::{collection_of, string_siblings};
 mod admission;
 mod all_keys;
 mod anti_entropy;
+mod batches;
 mod commands;
 mod coordinator;
 mod hints;
@@ -95,6 +98,7 @@ pub(crate) struct MultiMaster {
     clock: RefCell<HybridClock>,
     admission: Rc<Admission>,
     calls: Calls,
+    batches: Batches,
     queues: Queues,
     last_projection: LastProjection,
     hints: RefCell<Hints>,
@@ -126,6 +130,7 @@ impl MultiMaster {
             clock: RefCell::default(),
             admission: Admission::new(context.config().request_timeout),
             calls: Calls::default(),
+            batches: Batches::default(),
             queues: Queues::default(),
             last_projection: LastProjection::default(),
             hints: RefCell::default(),

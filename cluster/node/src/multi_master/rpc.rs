@@ -15,6 +15,7 @@ use evenkeel_wire::peer::multi_master::{
 use futures_util::FutureExt;
 use tokio::sync::Mutex;
 
+use super::batches::first_operation;
 use super::layout::Layout;
 use super::{MultiMaster, Result};
 use crate::context::{Deadline, Outlook};
@@ -48,6 +49,16 @@ impl From<Operation> for Action {
 impl Action {
     pub(super) fn read_whole(key: &Bytes) -> Action {
         Action::Typed(TypedOperation::ReadWhole(key.clone()))
+    }
+
+    /// Returns whether this is a merge, or a batch of them.
+    pub(super) fn is_merge(&self) -> bool {
+        match self {
+            Action::Typed(TypedOperation::Batch(batch)) => {
+                matches!(first_operation(batch), Some(Operation::Merge(_)))
+            }
+            _ => self.as_merge().is_some(),
+        }
     }
 
     pub(super) fn as_merge(&self) -> Option<&Merge> {
@@ -146,14 +157,7 @@ impl MultiMaster {
             Action::Typed(typed) => (None, Some(typed)),
             Action::Delta { merge, .. } => (Some(Operation::Merge(merge)), None),
         };
-        let request = Request {
-            keyspace: layout.shard.keyspace.0.into(),
-            shard: layout.shard.shard.into(),
-            generation: layout.generation,
-            is_unfenced: layout.is_unfenced,
-            operation,
-            ..Request::default()
-        };
+        let request = request_to(layout, operation);
         loop {
             match self.call_once(node, request.clone(), typed.clone(), deadline).await {
                 Err(error)
@@ -252,15 +256,35 @@ impl MultiMaster {
         is_remote: bool,
     ) -> Response {
         let (id, served_count) = (request.id, &self.calls.served_count);
-        served_count.update(|count| count + 1);
-        let result = match served_count.get() <= SERVED_COUNT_MAX {
-            true => self.serve(request, typed, is_remote).await,
-            false => Err(ErrorKind::Busy.error("a replica has too many requests in progress")),
+        let own_count = match &typed {
+            Some(TypedOperation::Batch(batch)) => batch.requests.len(),
+            _ => 1,
         };
-        served_count.update(|count| count - 1);
+        served_count.update(|count| count + own_count);
+        let result = match typed {
+            _ if SERVED_COUNT_MAX < served_count.get() => {
+                Err(ErrorKind::Busy.error("a replica has too many requests in progress"))
+            }
+            Some(TypedOperation::Batch(batch)) => {
+                Box::pin(self.serve_batch(batch, is_remote)).await
+            }
+            typed => self.serve(request, typed, is_remote).await,
+        };
+        served_count.update(|count| count - own_count);
         let failed =
             |error: RequestError| Response { error: error.to_string(), ..Response::default() };
         Response { id, map_epoch: self.peers.map_epoch(), ..result.unwrap_or_else(failed) }
+    }
+}
+
+pub(super) fn request_to(layout: &Layout, operation: Option<Operation>) -> Request {
+    Request {
+        keyspace: layout.shard.keyspace.0.into(),
+        shard: layout.shard.shard.into(),
+        generation: layout.generation,
+        is_unfenced: layout.is_unfenced,
+        operation,
+        ..Request::default()
     }
 }
 

@@ -117,6 +117,7 @@ impl MultiMaster {
                 let _is_current = shard.begin_write(layout)?;
                 Ok(response_with(encode_set(&locked.versions)))
             }
+            TypedOperation::Batch(_) => unreachable!("each request of a batch has its own shard"),
             TypedOperation::Evaluate(request) => {
                 Ok(self.serve_commands(replica, shard, layout, request).await?.into_response())
             }

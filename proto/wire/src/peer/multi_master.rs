@@ -9,7 +9,7 @@ use bytes::{Bytes, BytesMut};
 use prost::Message as _;
 
 #[doc(hidden)]
-pub use self::typed::{Command, Evaluate, Evaluated, TypedOperation, TypedRequest};
+pub use self::typed::{Batch, Command, Evaluate, Evaluated, TypedOperation, TypedRequest};
 use super::{PeerError, encode_body};
 
 mod typed;
@@ -28,7 +28,7 @@ pub enum Message {
     Request(Request),
     /// Its result.
     Response(Response),
-    /// A request on a counter or a collection, which is sent only from cluster version 5 on.
+    /// A request on a counter or a collection, or a batch, which is sent only from cluster version 5 on.
     #[doc(hidden)]
     TypedRequest(Box<TypedRequest>),
 }

@@ -64,7 +64,8 @@ impl Evaluator<'_> {
         plan: Plan,
     ) -> Result<(Reply, Option<Mutation>)> {
         let current = self.versions.current(self.now_ms);
-        let wanted = command.row.kind.and_then(merging_kind);
+        // `ZUNION` and its like also read a set.
+        let wanted = command.row.kind.and_then(merging_kind).filter(|_| plan.scope != Scope::All);
         let is_read = |current: &Current| {
             current.kind != Kind::String && wanted.is_none_or(|kind| kind == current.kind)
         };

@@ -1,4 +1,4 @@
-//! The requests on counters and collections.
+//! The requests on counters and collections, and batches.
 
 use alloc::vec::Vec;
 
@@ -13,7 +13,7 @@ pub struct TypedRequest {
     /// It has no operation of its own.
     #[prost(message, required, tag = "1")]
     pub request: Request,
-    #[prost(oneof = "TypedOperation", tags = "2, 3")]
+    #[prost(oneof = "TypedOperation", tags = "2, 3, 4")]
     pub operation: Option<TypedOperation>,
 }
 
@@ -26,6 +26,17 @@ pub enum TypedOperation {
     /// Return `Evaluated`.
     #[prost(message, tag = "3")]
     Evaluate(Evaluate),
+    /// Serve each request, and return their versions as `Response::sets`. Fail if any of them fails.
+    #[prost(message, tag = "4")]
+    Batch(Batch),
+}
+
+/// Reads or merges of several keys.
+#[doc(hidden)]
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Batch {
+    #[prost(message, repeated, tag = "1")]
+    pub requests: Vec<Request>,
 }
 
 /// Commands on one key, which take effect together.
