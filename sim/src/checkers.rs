@@ -25,6 +25,8 @@ pub mod linearizability;
 pub mod log_reader;
 #[cfg(madsim)]
 pub(crate) mod memory_pool;
+#[cfg(any(madsim, test))]
+pub(crate) mod merges;
 pub mod model;
 #[cfg(madsim)]
 pub(crate) mod monitor;

@@ -226,6 +226,7 @@ pub(crate) fn config(world: &World, index: NodeIndex) -> NodeConfig {
     // Derived from the seed directly, so that a repro file needs no setting for it.
     let eviction = EVICTION_POLICIES[(world.plan.seed % EVICTION_POLICIES.len() as u64) as usize];
     let has_small_log = index == world.plan.victim && knobs.has_workload(NamedWorkload::Eviction);
+    let failure_timeout_us = knobs.setting(Setting::FailureTimeoutMs).unwrap_or(0) * 1_000;
     NodeConfig {
         name: node_name(index),
         cluster: ClusterConfig {
@@ -246,11 +247,11 @@ pub(crate) fn config(world: &World, index: NodeIndex) -> NodeConfig {
         cache_ordered: knobs.ranges,
         timing: Timing {
             heartbeat: Micros(heartbeat),
-            election_min: Micros(heartbeat * 5),
-            election_max: Micros(heartbeat * 10),
             lease: Micros(heartbeat * 4),
             drift_ppm: knobs.drift_ppm,
-        },
+            ..Timing::default()
+        }
+        .with_failure_timeout(Micros(failure_timeout_us.max(heartbeat * 5))),
         engine: evenkeel_engine::Options {
             segment_size: knobs.segment_size,
             log_size_max: knobs.log_size_max / if has_small_log { 2 } else { 1 },

@@ -83,6 +83,7 @@ pub(super) async fn finish(world: &Rc<World>) {
     commands::read_back(world).await;
     keyspaces::paxos::check(world).await;
     keyspaces::multi_master::convergence::check(world).await;
+    keyspaces::merging_types::healed::check_convergence(world).await;
     if world.plan.node_count > 2 {
         scrub::check(world).await;
     }
@@ -117,6 +118,8 @@ async fn check_further_faults(world: &Rc<World>) {
     keyspaces::capacity::check(world).await;
     keyspaces::eviction::check(world).await;
     keyspaces::warm_restart::check(world).await;
+    keyspaces::merging_types::healed::check_partitions(world).await;
+    keyspaces::regions::check(world).await;
 }
 
 pub(crate) async fn is_done_within(limit: Duration, work: impl Future<Output = ()>) -> bool {

@@ -16,6 +16,7 @@ use self::client::Client;
 use self::session::{Session, is_typed};
 use super::tables::{Settings, TYPED_CALLS};
 use super::{bursts, named, replay};
+use crate::checkers::merges::MergeChecker;
 use crate::checkers::stale_reads::{Key, StaleReadChecker};
 use crate::environment::fault::NodeIndex;
 use crate::random::Random;
@@ -28,11 +29,13 @@ mod client;
 pub(crate) mod eviction;
 pub(crate) mod failover;
 pub(crate) mod losses;
+pub(crate) mod merging_types;
 pub(crate) mod multi_master;
 pub(crate) mod paxos;
 mod primary_replica;
 pub(crate) mod probe;
 pub(crate) mod rebalancer;
+pub(crate) mod regions;
 mod session;
 pub(crate) mod splits;
 pub(crate) mod warm_restart;
@@ -68,6 +71,7 @@ pub(crate) struct Shared {
     primary_replica: primary_replica::Keyspaces,
     paxos: paxos::Keyspaces,
     multi_master: multi_master::Shared,
+    merges: MergeChecker,
     /// The result of the latest probe.
     has_passed: bool,
 }

@@ -105,11 +105,13 @@ pub enum NamedWorkload {
     DurableLeases,
     /// After healing, all nodes stop and return in drawn orders, and the caches must keep their keys.
     WarmRestart,
+    /// Counters and collections in a multi-master keyspace, whose concurrent changes must merge.
+    MergingTypes,
 }
 
 /// Each workload in the order of the variants, with its name and the numbers of its clients in a decision
 /// log. No main client has such a number.
-const TABLE: [(NamedWorkload, &str, Range<u32>); 40] = [
+const TABLE: [(NamedWorkload, &str, Range<u32>); 41] = [
     (NamedWorkload::Commands, "commands", 1_000..1_004),
     (NamedWorkload::ManyKeys, "many-keys", 1_010..1_011),
     (NamedWorkload::PrimaryReplica, "primary-replica", 1_020..1_025),
@@ -150,6 +152,7 @@ const TABLE: [(NamedWorkload, &str, Range<u32>); 40] = [
     (NamedWorkload::Eviction, "eviction", 1_260..1_264),
     (NamedWorkload::DurableLeases, "durable-leases", 0..0),
     (NamedWorkload::WarmRestart, "warm-restart", 0..0),
+    (NamedWorkload::MergingTypes, "merging-types", 1_270..1_275),
 ];
 
 impl NamedWorkload {

@@ -21,15 +21,24 @@ pub(crate) enum Setting {
     PatienceMs,
     /// All keyspaces of a node share this much memory.
     MemoryPoolKib,
+    /// `cluster.failure_timeout_ms`.
+    FailureTimeoutMs,
+    /// After healing, the zones become this many milliseconds apart, in each direction.
+    ZoneLatencyMs,
+    /// One of those zones is then cut off for this many seconds.
+    ZoneOutageS,
 }
 
 impl Setting {
-    const ALL: [Setting; 5] = [
+    const ALL: [Setting; 8] = [
         Setting::Voters,
         Setting::ClusterVersion,
         Setting::ClientsTimes,
         Setting::PatienceMs,
         Setting::MemoryPoolKib,
+        Setting::FailureTimeoutMs,
+        Setting::ZoneLatencyMs,
+        Setting::ZoneOutageS,
     ];
 
     pub(crate) fn name(self) -> &'static str {
@@ -39,6 +48,9 @@ impl Setting {
             Setting::ClientsTimes => "clients_times",
             Setting::PatienceMs => "patience_ms",
             Setting::MemoryPoolKib => "memory_pool_kib",
+            Setting::FailureTimeoutMs => "failure_timeout_ms",
+            Setting::ZoneLatencyMs => "zone_latency_ms",
+            Setting::ZoneOutageS => "zone_outage_s",
         }
     }
 
@@ -49,6 +61,9 @@ impl Setting {
             Setting::ClientsTimes => 1..=16,
             Setting::PatienceMs => 1..=60_000,
             Setting::MemoryPoolKib => 16..=1 << 20,
+            Setting::FailureTimeoutMs => 250..=5_000,
+            Setting::ZoneLatencyMs => 20..=150,
+            Setting::ZoneOutageS => 1..=3_600,
         }
     }
 

@@ -292,7 +292,11 @@ mod tests {
     fn a_mode_gets_only_its_own_workloads() {
         for seed in 0..40 {
             let knobs = plan(seed, Some(Replication::MultiMaster)).knobs;
-            let own = [NamedWorkload::MultiMaster, NamedWorkload::MultiMasterCommands];
+            let own = [
+                NamedWorkload::MultiMaster,
+                NamedWorkload::MultiMasterCommands,
+                NamedWorkload::MergingTypes,
+            ];
             assert!(own.iter().any(|workload| knobs.has_workload(*workload)), "seed {seed}");
         }
     }

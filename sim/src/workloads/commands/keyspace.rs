@@ -118,7 +118,9 @@ impl Keyspace {
             (Replication::MultiMaster | Replication::PrimaryReplica, ErrorKind::Incomplete) => {
                 return Some(Outcome::Unknown(error.to_owned()));
             }
-            (Replication::MultiMaster, ErrorKind::Rejected) => error.contains("needs consensus"),
+            (Replication::MultiMaster, ErrorKind::Rejected | ErrorKind::FailedPrecondition) => {
+                error.contains("multi-master keyspace")
+            }
             (Replication::MultiMaster, ErrorKind::NoReplicas) | (_, ErrorKind::OutOfMemory) => true,
             _ => false,
         };

@@ -118,8 +118,10 @@ impl Mix {
         let version = knobs.setting(Setting::ClusterVersion).unwrap_or(u64::MAX);
         if keyspace.mode == Replication::MultiMaster {
             (self.private_percent, self.multi_percent, self.padding_max) = (100, 0, 2_000);
+            self.script_percent = 0;
+            self.has_collections &= 5 <= version;
         }
-        if version < 3 || keyspace.mode == Replication::MultiMaster {
+        if version < 3 {
             (self.has_collections, self.script_percent) = (false, 0);
         }
         for theme in &mut self.themes {
@@ -127,7 +129,8 @@ impl Mix {
             // Each field that may or may not have expired doubles the states of the model.
             if needs_collections && !self.has_collections
                 || *theme == Some(FieldTtls) && (version < 4 || clock_error_ms(&world.plan) != 0)
-                || *theme == Some(Counters) && keyspace.mode == Replication::MultiMaster
+                || matches!(theme, Some(Appends | FieldTtls))
+                    && keyspace.mode == Replication::MultiMaster
             {
                 *theme = Some(Strings);
             }

@@ -151,3 +151,9 @@ pub(super) fn may_lose_data(plan: &Plan) -> bool {
         )
     })
 }
+
+/// Returns whether a replica may run out of space, and then purges without waiting for all others.
+pub(super) fn may_be_full(plan: &Plan) -> bool {
+    plan.knobs.log_size_max != 0
+        || plan.faults.iter().any(|it| matches!(it.fault, Fault::DiskFull { .. }))
+}

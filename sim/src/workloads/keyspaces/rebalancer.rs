@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
-use evenkeel_node::api::{KeyspaceInfo, RebalancerState};
+use evenkeel_node::api::{Consistency, KeyspaceInfo, RebalancerState};
 use evenkeel_node::node::Node;
 use evenkeel_runtime::simulated::{self, network};
 use evenkeel_wire::error::ErrorKind;
@@ -165,7 +165,17 @@ async fn wait_until(world: &World, what: &str, is_done: impl Fn(&Node) -> bool) 
 /// Returns the number of a node's replicas that have another copy, and another node to go to.
 fn movable_count(world: &World, name: &String) -> usize {
     let is_movable = |it: &&Vec<String>| (2..world.hosts.len()).contains(&it.len());
-    replicas(world).iter().filter(is_movable).filter(|it| it.contains(name)).count()
+    // The node may be the only one in its zone.
+    let has_zones = world.plan.knobs.has_workload(NamedWorkload::Zones);
+    let mut keyspaces = keyspaces(world);
+    keyspaces.retain(|it| !has_zones || it.consistency != Some(Consistency::One));
+    keyspaces
+        .iter()
+        .flat_map(|it| &it.shards)
+        .map(|shard| &shard.replicas)
+        .filter(is_movable)
+        .filter(|it| it.contains(name))
+        .count()
 }
 
 fn replicas(world: &World) -> Vec<Vec<String>> {

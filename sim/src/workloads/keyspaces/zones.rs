@@ -15,7 +15,7 @@ use crate::simulation::check_phase::{SERVE_TIMEOUT, converge, is_done_within};
 use crate::simulation::{World, host_name, world};
 
 const WORKLOAD: NamedWorkload = NamedWorkload::Zones;
-const ZONE_COUNT: usize = 3;
+pub(super) const ZONE_COUNT: usize = 3;
 
 pub(crate) fn start_options(world: &World, index: NodeIndex, config: &NodeConfig) -> StartOptions {
     let mut options = StartOptions::default();

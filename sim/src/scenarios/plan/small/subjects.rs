@@ -11,9 +11,10 @@ use self::Need::{
     SpareNode, Workload,
 };
 use super::super::NamedWorkload::{
-    Bank, CachedBank, Capacity, Commands, DurableLeases, Eviction, Gossip, Leases, MultiMaster,
-    MultiMasterCommands, PaxosCommands, PaxosKeyspaces, PrimaryReplica, PrimaryReplicaCommands,
-    PubSub, Queues, Raft, Rebalancer, RedisPort, Splits, Tracking, TypedClients, Zones,
+    Bank, CachedBank, Capacity, Commands, DurableLeases, Eviction, Gossip, Leases, MergingTypes,
+    MultiMaster, MultiMasterCommands, PaxosCommands, PaxosKeyspaces, PrimaryReplica,
+    PrimaryReplicaCommands, PubSub, Queues, Raft, Rebalancer, RedisPort, Splits, Tracking,
+    TypedClients, Zones,
 };
 use super::super::families::Family;
 use super::super::{NamedWorkload, ObjectKind, Plan, Replication};
@@ -111,6 +112,10 @@ const SUBJECTS: &[Subject] = &[
     multi_master("multi-master/ rebalancer/", &[Workload(MultiMaster), TYPED]),
     multi_master("multi-master/", &[Workload(MultiMaster)]),
     multi_master("multi-master/", &[Workload(MultiMasterCommands)]),
+    Subject {
+        version_min: 5,
+        ..multi_master("multi-master/", &[Workload(MergingTypes), Sometimes(3, &SmallSteps)])
+    },
 ];
 
 const MOVES: &[Need] = &[SpareNode, Cause(Family::Moves)];

@@ -10,9 +10,12 @@ use evenkeel_wire::reply::Reply;
 
 use super::client::split_siblings;
 use super::plain::{Start, check_read};
-use super::{EVENTUAL, KEYSPACES, REGISTERS, SIBLINGS, TIMED, VERSIONED, WORKLOAD, may_lose_data};
+use super::{
+    EVENTUAL, KEYSPACES, REGISTERS, SIBLINGS, TIMED, VERSIONED, WORKLOAD, may_be_full,
+    may_lose_data,
+};
 use crate::checkers::stale_reads::{Key, WriteId};
-use crate::environment::fault::{Fault, NodeIndex};
+use crate::environment::fault::NodeIndex;
 use crate::reports::text::{describe, describe_all};
 use crate::simulation::check_phase::SERVE_TIMEOUT;
 use crate::simulation::{World, host_name, world};
@@ -224,9 +227,7 @@ fn verify(world: &World, key: Key, start: Start, siblings: &[Reply]) -> Result<(
         return checker.quorum_read(key, began, &values.into_iter().flatten().collect::<Vec<_>>());
     }
     // A full replica purges a delete before it has met every earlier write at `one`.
-    let may_be_full = world.plan.knobs.log_size_max != 0
-        || world.plan.faults.iter().any(|it| matches!(it.fault, Fault::DiskFull { .. }));
-    if EVENTUAL.contains(&key.1) && (may_lose_data(&world.plan) || may_be_full) {
+    if EVENTUAL.contains(&key.1) && (may_lose_data(&world.plan) || may_be_full(&world.plan)) {
         return Ok(());
     }
     check_read(world, key, start, values.first().copied().flatten())
