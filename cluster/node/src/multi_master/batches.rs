@@ -246,7 +246,7 @@ impl MultiMaster {
                 Err(shortage) => drop(member.sender.send(Err(unknown(&shortage)))),
             }
         };
-        join_all(stored.into_iter().map(|write| alone(write))).await;
+        join_all(stored.into_iter().map(alone)).await;
     }
 }
 
