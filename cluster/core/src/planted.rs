@@ -223,6 +223,10 @@ planted_bugs! {
     LostActorNotRetired => "node/lost-actor-not-retired",
     /// The oldest of the concurrent versions wins.
     OldestSiblingWins => "node/oldest-sibling-wins",
+    /// `FLUSHDB`, `DBSIZE` and `KEYS` in a transaction see only the applied keys.
+    FlushMissesUnapplied => "node/flush-misses-unapplied",
+    /// A primary sends the writes of a transaction without its flush.
+    FlushNotReplicated => "node/flush-not-replicated",
 }
 
 static PLANTED: [AtomicBool; PlantedBug::ALL.len()] = [const { AtomicBool::new(false) }; _];

@@ -104,8 +104,12 @@ pub(crate) struct Transaction {
     pub(crate) redirect: Option<Reply>,
     /// The position of the first command that may write.
     pub(crate) first_write: Option<usize>,
-    /// A read over all keys follows that command.
+    /// A read over all keys follows that command, and cannot be a statement of the transaction.
     pub(crate) has_read_after_write: bool,
+    /// The same for one that can.
+    pub(crate) has_statement_after_write: bool,
+    /// `FLUSHDB`, `DBSIZE` and `KEYS` must be statements, instead of running before or after the others.
+    pub(crate) covers_all_keys: bool,
     /// The strictest order of the commands.
     pub(crate) order: Order,
 }

@@ -35,6 +35,7 @@ pub(crate) mod paxos;
 mod primary_replica;
 pub(crate) mod probe;
 pub(crate) mod rebalancer;
+pub(crate) mod refills;
 pub(crate) mod regions;
 mod session;
 pub(crate) mod splits;

@@ -57,6 +57,8 @@ const EXTRA_FAMILIES: &[(Option<Topic>, Option<Type>, &[Model])] = &[
     (Some(Topic::Lcs), Some(Type::String), lcs::MODELS),
     (Some(Topic::Sort), Some(Type::List), sort::MODELS),
     (None, None, dumps::MODELS),
+    (None, Some(Type::Hash), field_ttls::VALKEY_9_MODELS),
+    (None, Some(Type::String), strings::VALKEY_9_MODELS),
 ];
 
 /// The model of one command.
@@ -206,6 +208,11 @@ pub(crate) fn is_write(command: &[Vec<u8>]) -> bool {
 pub(crate) fn keys_of(command: &[Vec<u8>]) -> Vec<&[u8]> {
     if let Some(keys) = streams::keys_of(command) {
         return keys.iter().map(Vec::as_slice).collect();
+    }
+    if info_of(command).is_some_and(|info| info.name == "msetex")
+        && let Ok((pairs, _)) = strings::counted_pairs(&command[1..])
+    {
+        return pairs.iter().map(|[key, _]| key.as_slice()).collect();
     }
     let Some(keys) = info_of(command).map(|info| info.keys).filter(|keys| keys.first != 0) else {
         return Vec::new();

@@ -60,6 +60,9 @@ pub struct Generator {
     /// The current keys of each `Topic`. Empty unless extras are enabled.
     extra_keys: Vec<Vec<Vec<u8>>>,
     has_all_extras: bool,
+    has_valkey_9: bool,
+    /// Transactions may have commands that cover the keyspace.
+    has_one_shard: bool,
     /// The number of keys in the last `counted-keys`.
     counted_key_count: usize,
     /// Makes the names of replacement keys unique.
@@ -92,6 +95,8 @@ impl Generator {
             has_streams: false,
             extra_keys: Vec::new(),
             has_all_extras: false,
+            has_valkey_9: false,
+            has_one_shard: false,
             counted_key_count: 0,
             replaced_count: 0,
             retired: Vec::new(),
@@ -136,6 +141,12 @@ impl Generator {
             commands.extend(["GET", "PEXPIRETIME"].map(|name| vec![name.into(), key.clone()]));
         }
         commands
+    }
+
+    /// Lets transactions have `DBSIZE`, `KEYS` and `FLUSHDB` among their commands.
+    #[doc(hidden)]
+    pub fn assume_one_shard(&mut self) {
+        self.has_one_shard = true;
     }
 
     /// Draws one command that writes, deletes or reads many keys of one hash tag.
@@ -202,6 +213,11 @@ impl Generator {
         }
         commands.push(self.named("multi"));
         commands.extend(self.key_commands(0));
+        while self.has_one_shard && self.one_in(3) {
+            let name = self.pick(&["dbsize", "dbsize", "keys", "keys", "flushdb"]);
+            commands.push(self.named(name));
+            commands.extend(self.key_commands(0));
+        }
         if self.one_in(16) {
             let name = self.pick(&["multi", "watch", "unwatch"]);
             commands.push(self.named(name));

@@ -66,6 +66,7 @@ struct Target {
     checker: Checker,
     history: Vec<String>,
     has_field_ttls: bool,
+    has_valkey_9: bool,
     /// The reply to the last `DUMP`, unless it was null.
     last_dump: Option<Vec<u8>>,
 }
@@ -79,8 +80,12 @@ impl Target {
         let name = format!("{name}, database {database}");
         let has_field_ttls =
             server == Server::Evenkeel || matches!(resp.ask("HTTL k FIELDS 1 f"), Reply::Array(_));
-        let checker = Checker::new(server, b"");
-        Target { name, resp, checker, history: Vec::new(), has_field_ttls, last_dump: None }
+        let has_valkey_9 = server == Server::Evenkeel
+            || ["DELIFEQ k v", "MSETEX 1 k v XX"]
+                .iter()
+                .all(|it| resp.ask(it) == Reply::Integer(0));
+        let (checker, history) = (Checker::new(server, b""), Vec::new());
+        Target { name, resp, checker, history, has_field_ttls, has_valkey_9, last_dump: None }
     }
 
     /// Sends a pipeline, checks its replies and returns the last one.
@@ -123,6 +128,11 @@ fn needs_field_ttls(word: &[u8]) -> bool {
     word.eq_ignore_ascii_case(b"FIELDS") || word.eq_ignore_ascii_case(b"NOVALUES")
 }
 
+fn needs_valkey_9(word: &[u8]) -> bool {
+    let names = ["DELIFEQ", "HGETDEL", "HGETEX", "HSETEX", "IFEQ", "MSETEX"];
+    names.iter().any(|name| word.eq_ignore_ascii_case(name.as_bytes()))
+}
+
 fn convert(reply: Reply) -> model::Reply {
     match reply {
         Reply::Simple(text) => model::Reply::Simple(text),
@@ -163,7 +173,16 @@ fn evenkeel_and_redis_reply_as_the_model_does() {
     let (data, temp) = (TempDir::new(), TempDir::new());
     let cluster = Cluster::start_with(&data.path, 3, ARGUMENTS);
     let references = start_references(&temp);
-    for database in [0, 1, 2] {
+    for definition in ["3 REPLICATION paxos", "4 REPLICATION primary-replica"] {
+        let command = format!(
+            "EVENKEEL KEYSPACE CREATE single-{} NUMBER {definition} SHARDS 1",
+            &definition[..1]
+        );
+        let reply = Resp::connect(cluster.port).unwrap().ask(&command);
+        assert!(!matches!(reply, Reply::Error(_)), "{reply:?}");
+    }
+    // In thirds of `count`.
+    for (database, share) in [(0, 2), (1, 2), (2, 2), (3, 1), (4, 1)] {
         let mut targets = connect_all(&cluster, &references, database);
         let prefix = String::new();
         let options =
@@ -172,15 +191,23 @@ fn evenkeel_and_redis_reply_as_the_model_does() {
         generator.enable_collections();
         generator.enable_streams();
         generator.enable_all_extras();
-        for number in 0..count {
+        generator.enable_valkey_9();
+        if !matches!(database, 0 | 2) {
+            generator.assume_one_shard();
+        }
+        for number in 0..count * share / 3 {
             let mut commands = generator.draw();
-            // `shared` has no ordered index.
-            commands.retain(|it| database != 2 || !it[0].eq_ignore_ascii_case(b"KEYRANGE"));
+            // Only the first two have an ordered index.
+            commands.retain(|it| database < 2 || !it[0].eq_ignore_ascii_case(b"KEYRANGE"));
             let is_for_all = !commands.iter().flatten().any(|word| needs_field_ttls(word));
+            let is_for_older = !commands.iter().flatten().any(|word| needs_valkey_9(word));
+            let is_capable = |it: &&mut Target| {
+                (is_for_all || it.has_field_ttls) && (is_for_older || it.has_valkey_9)
+            };
             // Every other sequence is one pipeline, except that `RESTORE` waits for its payload.
             let length = if number % 2 == 0 { commands.len().max(1) } else { 1 };
             for pipeline in commands.chunks(length).flat_map(|it| it.split_inclusive(is_dump)) {
-                let capable = targets.iter_mut().filter(|it| is_for_all || it.has_field_ttls);
+                let capable = targets.iter_mut().filter(is_capable);
                 capable.for_each(|target| drop(target.send(pipeline)));
             }
         }

@@ -118,6 +118,10 @@ pub const VERSION_COMPACT: u32 = 5;
 /// The first cluster version whose multi-master keyspaces have counters, hashes, sets and sorted sets.
 #[doc(hidden)]
 pub const VERSION_MERGING_TYPES: u32 = 5;
+/// The first cluster version whose nodes know `HSETEX` and the other commands of Valkey 9, and evaluate `FLUSHDB`,
+/// `DBSIZE` and `KEYS` within a transaction.
+#[doc(hidden)]
+pub const VERSION_VALKEY_9: u32 = 5;
 /// The highest cluster version that this release supports.
 pub const VERSION_SUPPORTED: u32 = 5;
 

@@ -204,7 +204,7 @@ fn front_end(client: &Client) -> FrontEnd {
     if client.listener == Listener::Http { FrontEnd::Rest } else { FrontEnd::Resp }
 }
 
-fn retain<S: Service>(
+pub(super) fn retain<S: Service>(
     shared: &Shared<S>,
     client: &Client,
     keyspace: u8,

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use evenkeel_node::api::{PendingReply, PipelineOrder, VERSION_BULK_WORK, Watched};
 use evenkeel_node::command::registry::DataCommand;
 use evenkeel_node::command::script::{Script, ScriptReply};
-use evenkeel_node::command::{OwnedInvocation, REPLY_SIZE_MAX, Statement};
+use evenkeel_node::command::{AllKeys, Invocation, OwnedInvocation, REPLY_SIZE_MAX, Statement};
 use evenkeel_node::pubsub::Ticket;
 use evenkeel_runtime::{spawn, yield_now};
 use evenkeel_wire::error::ErrorKind;
@@ -14,7 +14,7 @@ use evenkeel_wire::reply::{Protocol, Reply};
 use futures_util::FutureExt;
 use tokio::sync::oneshot;
 
-use super::access::record_script_denial;
+use super::access::{record_script_denial, retain};
 use super::{CommandContext, NEEDS_NODE, Outcome, data, scripts, tracking};
 use crate::clients::Client;
 use crate::service::Service;
@@ -34,6 +34,8 @@ pub(crate) struct Exec {
 enum Part {
     /// It has the command's row if the reply must be adapted to RESP3.
     Data(Option<&'static DataCommand>),
+    /// `KEYS` as a statement. The keys that the client may not list are removed from its reply.
+    Keys,
     Script,
     /// A script that has run.
     Finished(ScriptReply),
@@ -78,6 +80,13 @@ impl Exec {
         }
         let row = (ctx.session.protocol == Protocol::Resp3).then_some(command.row);
         self.parts.push(Part::Data(row));
+        self.statements.push(Statement::Command(owned));
+    }
+
+    /// Adds a command that `can_be_statement` as one.
+    pub(super) fn add_over_all_keys(&mut self, owned: OwnedInvocation) {
+        let is_listing = matches!(owned.borrowed().over_all_keys(), Some(AllKeys::Keys { .. }));
+        self.parts.push(if is_listing { Part::Keys } else { Part::Data(None) });
         self.statements.push(Statement::Command(owned));
     }
 
@@ -176,7 +185,10 @@ impl Exec {
             ));
         }
         let continues = parts.iter().any(|part| {
-            !matches!(part, Part::Data(_) | Part::Local(_) | Part::Read(_) | Part::Internal)
+            !matches!(
+                part,
+                Part::Data(_) | Part::Keys | Part::Local(_) | Part::Read(_) | Part::Internal
+            )
         });
         let turn = statements.iter().any(Statement::is_script).then(|| Turn::next_of(ctx.session));
         let running = Running {
@@ -249,7 +261,9 @@ impl<S: Service> Running<S> {
             }
         };
         let time_us = match reply {
-            Reply::Array(replies) => Ok(add_replies(&mut parts, replies)),
+            Reply::Array(replies) => Ok(add_replies(&mut parts, replies, |keys| {
+                retain(&shared, &client, keyspace, keys)
+            })),
             failure => Err(failure),
         };
         if is_tracked {
@@ -288,14 +302,20 @@ async fn run_reads(parts: impl Iterator<Item = &mut Part>, mut size: usize) -> u
 }
 
 /// Replaces the statements by their replies. Returns the time of a transaction that has messages.
-fn add_replies(parts: &mut [Part], replies: Vec<Reply>) -> u64 {
-    let statements =
-        parts.iter_mut().filter(|it| matches!(it, Part::Data(_) | Part::Script | Part::Internal));
+fn add_replies(
+    parts: &mut [Part],
+    replies: Vec<Reply>,
+    filter_keys: impl Fn(Reply) -> Reply,
+) -> u64 {
+    let statements = parts
+        .iter_mut()
+        .filter(|it| matches!(it, Part::Data(_) | Part::Keys | Part::Script | Part::Internal));
     let mut time_us = 0;
     for (part, reply) in statements.zip(replies) {
         match (&*part, reply) {
             (Part::Data(None), reply) => *part = Part::Local(reply),
             (Part::Data(Some(row)), reply) => *part = Part::Local(row.reply_for_resp3(reply)),
+            (Part::Keys, reply) => *part = Part::Local(filter_keys(reply)),
             (Part::Script, reply) => *part = Part::Finished(ScriptReply::decode(reply)),
             (_, Reply::Integer(time)) => time_us = time as u64,
             _ => (),
@@ -352,10 +372,20 @@ async fn assemble<S: Service>(shared: &Shared<S>, client: &Client, parts: Vec<Pa
                 result.denial.iter().for_each(|it| record_script_denial(shared, client, it));
                 result.reply
             }
-            Part::Data(_) | Part::Script | Part::Internal | Part::Publication(_) => continue,
+            Part::Data(_) | Part::Keys | Part::Script | Part::Internal | Part::Publication(_) => {
+                continue;
+            }
         });
     }
     Reply::Array(assembled)
+}
+
+/// Returns whether a command over all keys can be a statement in a keyspace with one shard.
+pub(super) fn can_be_statement(command: &Invocation<'_>) -> bool {
+    matches!(
+        command.over_all_keys(),
+        Some(AllKeys::DbSize | AllKeys::FlushDb | AllKeys::Keys { .. })
+    )
 }
 
 /// Returns the encoded size of a reply, in bytes.

@@ -22,7 +22,7 @@ use evenkeel_wire::table::FLAG_READONLY;
 use evenkeel_wire::table::permissions::READ;
 
 use super::access::{check_queued, error_text};
-use super::exec::{Exec, encoded_size};
+use super::exec::{Exec, can_be_statement, encoded_size};
 use super::registry::{InMulti, Parsed, Row, published};
 use super::{CommandContext, Outcome, typed};
 use crate::limits::{Limits, RETAINED_BUFFER_SIZE};
@@ -31,6 +31,13 @@ use crate::service::Service;
 use crate::session::{Order, Queued, Session, Transaction, Watches};
 
 pub(super) const NOT_ALLOWED_IN_MULTI: &str = "ERR Command not allowed inside a transaction";
+
+/// The keys that a queued command accesses.
+#[derive(Clone, Copy)]
+enum Reach {
+    NamedKeys,
+    AllKeys { can_be_statement: bool },
+}
 
 #[rustfmt::skip] // One row per line.
 pub(super) fn rows<S: Service>() -> Vec<Row<S>> {
@@ -146,10 +153,16 @@ pub(crate) fn queue<S: Service>(
             return moved.clone().into();
         }
     }
-    let covers_all_keys = matches!(parsed, Parsed::Data(_)) && !row.spec.has_keys();
+    let reach = match parsed {
+        Parsed::Data(command) if !row.spec.has_keys() => Reach::AllKeys {
+            can_be_statement: can_be_statement(command)
+                && service.node().is_some_and(|node| node.has_all_keys_in_transactions(keyspace)),
+        },
+        _ => Reach::NamedKeys,
+    };
     let all_size = transaction.size.max(ctx.shared.metrics.query_bytes.get() as usize) + size;
     if let Err(text) = allowed
-        .and_then(|()| add_access(transaction, is_write, covers_all_keys))
+        .and_then(|()| add_access(transaction, is_write, reach))
         .and_then(|()| check_limits(transaction, size, all_size, limits))
     {
         transaction.aborted = true;
@@ -216,24 +229,30 @@ fn check_allowed<S: Service>(
     }
 }
 
-/// A read over all keys runs before or after the transaction's writes, so it cannot be among them.
-fn add_access(
-    transaction: &mut Transaction,
-    is_write: bool,
-    covers_all_keys: bool,
-) -> Result<(), String> {
-    if is_write && covers_all_keys {
-        return Err(format!("{NOT_ALLOWED_IN_MULTI}: it accesses every shard, one after another"));
+/// A read over all keys runs before or after the transaction's writes if it can, because that does not block the
+/// shard. Otherwise it must be a statement.
+fn add_access(transaction: &mut Transaction, is_write: bool, reach: Reach) -> Result<(), String> {
+    if is_write && matches!(reach, Reach::AllKeys { can_be_statement: false }) {
+        return Err(format!(
+            "{NOT_ALLOWED_IN_MULTI}: it accesses every shard, one after another; FLUSHDB is allowed in \
+             a database with one shard"
+        ));
     } else if is_write && transaction.has_read_after_write {
         return Err(format!(
-            "{NOT_ALLOWED_IN_MULTI}: a read over all keys, such as KEYS or DBSIZE, must come before \
-             or after all writes"
+            "{NOT_ALLOWED_IN_MULTI}: a read over all keys must come before or after all writes, except \
+             for KEYS and DBSIZE in a database with one shard"
         ));
-    } else if is_write {
+    }
+    let follows_write = transaction.first_write.is_some();
+    if is_write {
         transaction.first_write.get_or_insert(transaction.commands.len());
-    } else if covers_all_keys {
-        transaction.has_read_after_write = transaction.first_write.is_some();
+        transaction.covers_all_keys |= transaction.has_statement_after_write;
+    }
+    if let Reach::AllKeys { can_be_statement } = reach {
         transaction.order = Order::Alone;
+        transaction.covers_all_keys |= is_write;
+        transaction.has_statement_after_write |= follows_write && can_be_statement;
+        transaction.has_read_after_write |= follows_write && !can_be_statement;
     }
     Ok(())
 }
@@ -258,6 +277,11 @@ fn exec<S: Service>(ctx: &mut CommandContext<'_, S>) -> Outcome {
     let (mut exec, mut local_size) = (Exec::new(transaction.first_write.unwrap_or(0)), 0);
     for queued in transaction.commands {
         match queued {
+            Queued::Data(command)
+                if transaction.covers_all_keys && can_be_statement(&command.borrowed()) =>
+            {
+                exec.add_over_all_keys(command);
+            }
             Queued::Data(command) => exec.add_data(ctx, command),
             Queued::Local(command) => {
                 let Some(reply) = execute_local(ctx, &command, &mut exec) else { continue };

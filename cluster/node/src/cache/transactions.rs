@@ -11,8 +11,9 @@ use super::disk_tier::fetched::FetchedValues;
 use super::table_writes::{TableListener, TableWrites};
 use super::writes::fit_in_place;
 use super::{LocalCache, not_in_memory};
-use crate::command::transaction::{Destination, Effects, Environment, Transaction};
+use crate::command::transaction::{Destination, Effects, Environment, StoredKeys, Transaction};
 use crate::evaluation::{Update, Write};
+use crate::state_machine::ShardKeys;
 
 /// The part of a keyspace in which a transaction runs.
 #[derive(Clone, Copy)]
@@ -20,10 +21,13 @@ pub(crate) struct Scope<'a> {
     pub(crate) has_key: &'a dyn Fn(&[u8]) -> bool,
     /// The transaction's watch tokens differ from those of the store in these bits.
     pub(crate) token_mask: u64,
+    /// Is called before a flush takes effect. `None` unless the scope has all keys of the keyspace.
+    pub(crate) on_flush: Option<&'a dyn Fn()>,
 }
 
 impl Scope<'_> {
-    pub(super) const ALL: Scope<'static> = Scope { has_key: &|_| true, token_mask: 0 };
+    pub(super) const ALL: Scope<'static> =
+        Scope { has_key: &|_| true, token_mask: 0, on_flush: Some(&|| ()) };
 }
 
 impl LocalCache {
@@ -51,11 +55,15 @@ impl LocalCache {
             return (Reply::NullArray, Effects::default());
         }
         let (store, now_ms) = (self.store(), runtime::clock::wall_ms());
+        let time_ms = || now_ms;
+        let keys = ShardKeys::new(&store, None, &time_ms);
+        let has_all_keys = scope.on_flush.is_some() && !self.has_disk_tier();
         let (reply, effects) = transaction.evaluate(&Environment {
             view: &self.view(&store, fetched),
             destination: Destination::Memory { budget: store.memory_bytes_max() },
             is_in_shard: scope.has_key,
             is_unread,
+            stored_keys: has_all_keys.then_some(&keys as &dyn StoredKeys),
             subscriptions: self.feed.broker(),
             wants_changes: self.feed.is_wanted(),
             now_ms,
@@ -83,7 +91,7 @@ impl LocalCache {
                 self.store_mut().assume_miss(slots::slot(key), key);
             }
         }
-        if let Err(refusal) = self.apply_effects(&mut effects, listener) {
+        if let Err(refusal) = self.apply_effects(&mut effects, scope, listener) {
             effects.roll_back();
             return (refusal, effects);
         }
@@ -100,14 +108,22 @@ impl LocalCache {
     fn apply_effects(
         &self,
         effects: &mut Effects,
+        scope: Scope<'_>,
         listener: &mut TableListener<'_>,
     ) -> Result<(), Reply> {
-        let (store, writes) = (&mut *self.store_mut(), Vec::from_iter(effects.writes()));
+        let writes = Vec::from_iter(effects.writes());
         let mut writes = Vec::from_iter(writes.iter().map(Write::borrowed));
         let key_count = writes.len();
         writes.extend(effects.take_table_writes());
         let tables = TableWrites::of(&writes);
-        self.check_all(store, (&writes, &tables), effects.may_add)?;
+        if effects.is_flushed {
+            self.check_space_after_flush(&mut self.store_mut(), &writes, &tables)?;
+            scope.on_flush.expect("only a scope with all keys can flush")();
+            self.clear_memory();
+        } else {
+            self.check_all(&mut self.store_mut(), (&writes, &tables), effects.may_add)?;
+        }
+        let store = &mut *self.store_mut();
         // The order of the commands decides which keys are evicted.
         writes[..key_count].sort_by_cached_key(|write| effects.keys[&*write.key].position);
         self.apply_writes(store, writes, (tables, listener), || {

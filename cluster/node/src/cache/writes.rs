@@ -46,6 +46,28 @@ impl LocalCache {
         Ok(())
     }
 
+    /// Like `check_space`, if the store will have no other keys.
+    pub(super) fn check_space_after_flush(
+        &self,
+        store: &mut Store,
+        writes: &[Update<'_>],
+        tables: &TableWrites,
+    ) -> Result<(), Reply> {
+        if !store.may_fill_up() {
+            return self.check_space(store, writes, tables, || true);
+        }
+        let size_of = |write: &Update<'_>| {
+            let value = write.value.as_ref()?;
+            Some(Store::item_size(&write.key, value.len(), write.expires_at_ms))
+        };
+        let of_tables = tables.sizes(store, writes).into_iter().map(|(_, new)| new);
+        let size: u64 = writes.iter().filter(is_of_key).filter_map(size_of).chain(of_tables).sum();
+        match size <= store.memory_bytes_max() {
+            true => Ok(()),
+            false => Err(self.out_of_memory(store, size as usize)),
+        }
+    }
+
     /// A table is changed in place, so only its growth needs space.
     fn check_tables(
         &self,

@@ -4,6 +4,7 @@
 use std::borrow::Cow;
 
 use bytes::Bytes;
+use evenkeel_core::placement::catalog::VERSION_VALKEY_9;
 use evenkeel_engine::limits::VALUE_SIZE_MAX;
 use evenkeel_wire::arguments::List;
 use evenkeel_wire::command::{CommandError, OwnedCommand, options};
@@ -15,7 +16,7 @@ use evenkeel_wire::table::{FLAG_DENYOOM, FLAG_WRITE};
 
 use super::AllKeys;
 use super::properties::{
-    CONSUMES, HAS_PATTERNS, NAMES_DATABASE, NO_TOUCH, ONLY_READS, PLAIN_GET, PLAIN_SET,
+    COMPARES, CONSUMES, HAS_PATTERNS, NAMES_DATABASE, NO_TOUCH, ONLY_READS, PLAIN_GET, PLAIN_SET,
     PROCESSES_STRINGS, Properties, RETURNS_STRINGS, TIMED_IN_BATCHES, TOUCHES,
 };
 use super::registry::{self, Action, DataCommand};
@@ -86,6 +87,12 @@ impl<'a> Invocation<'a> {
     #[inline]
     pub(crate) fn has(&self, properties: Properties) -> bool {
         self.properties & properties != 0
+    }
+
+    /// Returns the cluster version that every member must support.
+    #[inline]
+    pub(crate) fn version_min(&self) -> u32 {
+        if self.has(COMPARES) { VERSION_VALKEY_9 } else { self.row.version_min }
     }
 
     /// Returns the key of a `GET`.
@@ -160,7 +167,7 @@ impl<'a> Invocation<'a> {
     /// Returns each key with the permissions that the command needs on it.
     #[inline]
     pub fn key_permissions(&self) -> impl Iterator<Item = (&'a [u8], KeyPermissions)> + use<'a> {
-        let (all, reveals) = (self.row.spec().permissions, self.has(RETURNS_STRINGS));
+        let (all, reveals) = (self.row.spec().permissions, self.has(RETURNS_STRINGS | COMPARES));
         self.keys().enumerate().map(move |(index, key)| {
             let mut needed = all[index.min(all.len() - 1)];
             needed.read |= reveals;

@@ -50,6 +50,9 @@ pub(crate) const PLAIN_LEASE: Properties = 1 << 19;
 /// `GETLEASE` with `BLOCK`.
 pub(crate) const AWAITS_FILL: Properties = 1 << 20;
 
+/// `SET` with `IFEQ`, whose reply tells something about the value.
+pub(crate) const COMPARES: Properties = 1 << 21;
+
 pub(super) fn only_if(condition: bool, properties: Properties) -> Properties {
     if condition { properties } else { 0 }
 }

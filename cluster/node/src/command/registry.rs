@@ -170,6 +170,12 @@ impl DataCommand {
         DataCommand { spec: self.spec.with_key_count(index), ..self }
     }
 
+    /// Like `counting_keys`, with a value after each key.
+    pub(super) const fn counting_pairs(mut self, index: u8) -> DataCommand {
+        self.spec.key_count_step = 2;
+        self.keys(0, 0).counting_keys(index)
+    }
+
     pub(super) const fn with_key_option(
         mut self,
         name: &'static str,

@@ -9,14 +9,16 @@ use evenkeel_lua::Budget;
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 
+pub(crate) use self::all_keys::{StoredKeys, not_in_transaction};
 pub(super) use self::buffer::Buffer;
 pub(crate) use self::buffer::Effects;
 use super::properties::PROCESSES_STRINGS;
 use super::script::{Script, Subscriptions};
-use super::{Invocation, OwnedInvocation};
+use super::{AllKeys, Invocation, OwnedInvocation};
 use crate::evaluation::View;
 use crate::long_work;
 
+mod all_keys;
 mod buffer;
 mod limits;
 mod prediction;
@@ -53,6 +55,8 @@ pub(crate) struct Environment<'a> {
     pub(crate) is_in_shard: &'a dyn Fn(&[u8]) -> bool,
     /// The view shows such a key as absent, and the caller repeats the evaluation once it has read it.
     pub(crate) is_unread: &'a dyn Fn(&[u8]) -> bool,
+    /// `None` unless the view has all keys of the keyspace.
+    pub(crate) stored_keys: Option<&'a dyn StoredKeys>,
     pub(crate) subscriptions: &'a dyn Subscriptions,
     /// `Effects::changes` is needed.
     pub(crate) wants_changes: bool,
@@ -151,6 +155,15 @@ impl Transaction {
         self.statements.iter().flat_map(Statement::keys).chain(watched)
     }
 
+    /// Returns whether it has a command over all keys.
+    pub(crate) fn covers_all_keys(&self) -> bool {
+        self.commands().any(|command| command.over_all_keys().is_some())
+    }
+
+    pub(crate) fn has_flush(&self) -> bool {
+        self.commands().any(|command| command.over_all_keys() == Some(AllKeys::FlushDb))
+    }
+
     pub(crate) fn has_scripts(&self) -> bool {
         self.statements.iter().any(Statement::is_script)
     }
@@ -183,7 +196,9 @@ fn lacks_values() -> Reply {
 
 fn execute(owned: &OwnedInvocation, buffer: &mut Buffer<'_>) -> Result<Reply, Reply> {
     let (command, write_count) = (owned.borrowed(), buffer.usage.write_count);
-    if command.has(PROCESSES_STRINGS) {
+    if let Some(request) = command.over_all_keys() {
+        return all_keys::evaluate(request, buffer);
+    } else if command.has(PROCESSES_STRINGS) {
         let size = command.keys().map(|key| buffer.get(key).size()).sum();
         buffer.usage.strings += command.extent().max(size);
     }

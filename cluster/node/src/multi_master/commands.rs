@@ -164,6 +164,7 @@ impl MultiMaster {
             )));
         }
         let options = match name.as_str() {
+            "MSETEX" => " with NX or XX",
             _ if command.has(CONDITIONAL) => " with a condition or GET",
             "ZADD" => " with NX, XX, GT or LT",
             _ => "",

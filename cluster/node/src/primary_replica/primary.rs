@@ -5,7 +5,8 @@ use std::rc::Rc;
 
 use evenkeel_core::consensus::Micros;
 use evenkeel_core::placement::catalog::{KeyspaceId, ShardId};
-use evenkeel_core::placement::slots;
+use evenkeel_core::placement::slots::{self, SLOT_COUNT};
+use evenkeel_core::planted::PlantedBug;
 use evenkeel_core::primary_replica::Serving;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::peer::primary_replica::Entry;
@@ -249,11 +250,25 @@ impl Executor {
             .filter(|_| !transaction.must_wait())
             .ok_or(Unavailable)?;
         check_unlocked(keyspace, transaction.keys())?;
+        let has_all_keys = keyspace.slots_of(id.shard) == (0..SLOT_COUNT);
+        if has_all_keys && !keyspace.locks().is_empty() && transaction.covers_all_keys() {
+            return Err(Unavailable);
+        }
+        // As part of the write, so that a replica applies both or neither.
+        let replicate_flush = || {
+            if serving.has_followers && !PlantedBug::FlushNotReplicated.is_planted() {
+                self.host.write_entries.borrow_mut().add(id, &Entry::Clear { shard: id.shard });
+            }
+        };
         let version_before = cache.last_version();
         let is_in_shard = |key: &[u8]| keyspace.shard_of(slots::slot(key)) == id;
         let has_key = &|key: &[u8]| is_in_shard(key) && !keyspace.locks().blocks(key);
         // A token of another epoch turns into a random number, which matches no key.
-        let scope = Scope { has_key, token_mask: salt_token(0, serving.epoch) };
+        let scope = Scope {
+            has_key,
+            token_mask: salt_token(0, serving.epoch),
+            on_flush: has_all_keys.then_some(&replicate_flush as &dyn Fn()),
+        };
         let (reply, effects) = self
             .host
             .context

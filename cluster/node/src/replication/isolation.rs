@@ -175,6 +175,7 @@ impl Group {
 fn covers_all_keys(task: &Task) -> bool {
     match task {
         Task::Command(owned) => owned.borrowed().over_all_keys().is_some(),
+        Task::Transaction(transaction) => transaction.covers_all_keys(),
         Task::FlushDb { .. } => true,
         Task::InRange(task) => {
             matches!(**task, RangeTask::Read { .. } | RangeTask::Flush(_) | RangeTask::Freeze(_))

@@ -168,6 +168,7 @@ impl Conditional {
             view: read_set,
             destination,
             is_in_shard: &|_| true,
+            stored_keys: None,
             is_unread: &|key| !read_set.contains(key),
             subscriptions: feed.broker(),
             wants_changes: feed.is_wanted(),

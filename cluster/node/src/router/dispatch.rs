@@ -184,6 +184,7 @@ impl Router {
             return Execution::Done(Reply::Array(Vec::new()));
         };
         let spans_shards = !shards.are_ranges()
+            && !transaction.covers_all_keys()
             && (slots.iter().any(|slot| shards.group_of(*slot) != group)
                 || transaction.commands().any(|command| self.may_copy_in_steps(&command))
                 || !transaction.has_tokens() && self.may_exceed_entry(transaction.commands()));

@@ -23,7 +23,12 @@ pub(crate) fn slots_of(
     argument_size_max: usize,
 ) -> Result<BTreeSet<u16>, Reply> {
     check_limits(transaction.statements.iter().flat_map(Statement::sizes), argument_size_max)?;
-    Ok(transaction.keys().map(slots::slot).collect())
+    // A command over all keys is in a keyspace with one shard, to which any hash slot leads.
+    Ok(transaction
+        .keys()
+        .map(slots::slot)
+        .chain(transaction.covers_all_keys().then_some(0))
+        .collect())
 }
 
 /// Splits a transaction by shard. Fails if a statement that must be atomic has keys in several.

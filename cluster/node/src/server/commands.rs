@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use bytes::Bytes;
-use evenkeel_core::placement::catalog::{KeyspaceId, VERSION_COLLECTIONS};
+use evenkeel_core::placement::catalog::{KeyspaceId, VERSION_COLLECTIONS, VERSION_VALKEY_9};
 use evenkeel_core::placement::slots;
 use evenkeel_engine::store;
 use evenkeel_wire::command::{OwnedCommand, SetOptions};
@@ -13,8 +13,7 @@ use evenkeel_wire::reply::Reply;
 use crate::api::keyspace_limits::MULTI_MASTER_VALUE_SIZE_MAX;
 use crate::api::{Execution, Hint, Watched};
 use crate::cache::{LocalCache, salt_token};
-use crate::command::registry::DataCommand;
-use crate::command::transaction::Transaction;
+use crate::command::transaction::{Transaction, not_in_transaction};
 use crate::command::{AllKeys, Invocation, OwnedInvocation, Statement, unknown_keyspace};
 use crate::config::ClusterMode;
 use crate::context::Feature;
@@ -38,7 +37,7 @@ impl Node {
         command: &Invocation<'_>,
         order: &PipelineOrder,
     ) -> Execution {
-        if let Some(refusal) = self.version_refusal(keyspace, command.row) {
+        if let Some(refusal) = self.version_refusal(keyspace, command) {
             return Execution::Done(refusal);
         } else if command.is_write() {
             self.record_memory_growth(keyspace);
@@ -84,14 +83,15 @@ impl Node {
     }
 
     /// Refuses a command that could reach a leader which does not know it.
-    fn version_refusal(&self, keyspace: u8, row: &DataCommand) -> Option<Reply> {
+    fn version_refusal(&self, keyspace: u8, command: &Invocation<'_>) -> Option<Reply> {
+        let (row, version_min) = (command.row, command.version_min());
         if row.kind.is_some()
             && let Some(refusal) = self.collections_refusal()
         {
             return Some(refusal.into());
         }
-        let is_checked = 1 < row.version_min && self.is_forwarded(keyspace);
-        is_checked.then(|| self.require_version(row.spec().name, row.version_min).err())?
+        let is_checked = 1 < version_min && self.is_forwarded(keyspace);
+        is_checked.then(|| self.require_version(row.spec().name, version_min).err())?
     }
 
     /// An earlier release could not read a collection, so it needs a cluster that cannot go back to one.
@@ -155,13 +155,21 @@ impl Node {
         let watches = watches.iter().map(|watch| (watch.key.clone(), watch.version)).collect();
         let mut transaction = Transaction { statements, watches };
         let refusal = transaction.commands().find_map(|command| match command.over_all_keys() {
-            Some(_) => {
-                Some(Reply::error("ERR a command over all keys cannot be part of a transaction"))
-            }
-            None => self.version_refusal(keyspace, command.row),
+            Some(_) => (!self.has_all_keys_in_transactions(keyspace)).then(not_in_transaction),
+            None => self.version_refusal(keyspace, &command),
         });
         if let Some(refusal) = refusal {
             Execution::Done(refusal)
+        } else if let ([Statement::Command(flush)], []) =
+            (&transaction.statements[..], &transaction.watches[..])
+            && transaction.has_flush()
+        {
+            // By itself it can take several log entries.
+            let reply = self.invoke(keyspace, &flush.borrowed(), order).reply();
+            Execution::Pending(Box::pin(async move {
+                let reply = reply.await;
+                if reply.is_error() { reply } else { Reply::Array(vec![reply]) }
+            }))
         } else if let Some(execution) =
             self.add_transaction_to_run(keyspace, &mut transaction, order)
         {
@@ -171,6 +179,22 @@ impl Node {
         } else {
             self.route_transaction(keyspace, transaction, order)
         }
+    }
+
+    /// Returns whether `FLUSHDB`, `DBSIZE` and `KEYS` can be statements of a transaction.
+    #[doc(hidden)]
+    pub fn has_all_keys_in_transactions(&self, keyspace: u8) -> bool {
+        let map = self.placement.map();
+        let has_one_shard = match self.placement.route(keyspace) {
+            Some(Route::Cache) => return !self.cache.has_disk_tier(),
+            Some(Route::Local(_)) => return true,
+            Some(Route::Consensus(shards)) => !shards.are_ranges() && shards.groups().len() == 1,
+            Some(Route::PrimaryReplica(id)) => {
+                map.catalog().get(id).is_some_and(|entry| entry.shards.len() == 1)
+            }
+            Some(Route::MultiMaster(_)) | None => false,
+        };
+        has_one_shard && VERSION_VALKEY_9 <= map.catalog().version()
     }
 
     /// Returns whether the node keeps the scripts of a pipeline in order with its data commands.

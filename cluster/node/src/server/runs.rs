@@ -117,7 +117,11 @@ impl Node {
         transaction: &mut Transaction,
         order: &PipelineOrder,
     ) -> Option<Execution> {
-        if order.is_idle() || !transaction.watches.is_empty() || transaction.has_tokens() {
+        if order.is_idle()
+            || !transaction.watches.is_empty()
+            || transaction.has_tokens()
+            || transaction.covers_all_keys()
+        {
             return None;
         }
         let slots = transaction.keys().map(slots::slot).collect();

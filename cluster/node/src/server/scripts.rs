@@ -134,10 +134,11 @@ impl Node {
                 return refusal;
             }
             let mut key = transaction.keys().next().map(Bytes::copy_from_slice);
+            key = key.or_else(|| transaction.covers_all_keys().then(Bytes::new));
             // A run in which every key is foreign finds the first one, or needs no shard at all.
             if key.is_none() {
                 script::wait_for_turn().await;
-                let scope = Scope { has_key: &|_| false, token_mask: 0 };
+                let scope = Scope { has_key: &|_| false, token_mask: 0, on_flush: None };
                 let run = || self.cache.run_transaction(transaction, scope, &mut |_, _| ());
                 match self.context.long_work().run_in_turn(run).await {
                     (reply, Effects { foreign_key: None, .. }) => return reply,
@@ -165,7 +166,9 @@ impl Node {
             Refusal::decode(&reply),
             Some(Refusal::PastLimit(Limit::EntrySize | Limit::EntryConditions))
         );
-        let needs_entries = exceeds_entry && self.context.supports(Feature::LargeTransactions);
+        let needs_entries = exceeds_entry
+            && !transaction.covers_all_keys()
+            && self.context.supports(Feature::LargeTransactions);
         if reply.error_kind() != Some(ErrorKind::CrossSlot) && !needs_entries {
             return reply;
         }

@@ -84,14 +84,7 @@ pub(crate) fn evaluate(
                 None => Reply::Null,
             }
         }
-        AllKeys::DbSize => {
-            let due = store.due(Due::default(), now_ms).take(EXPIRED_COUNT_MAX);
-            let due = due.filter(|due| slots.contains(&due.slot()));
-            let expired: usize = due.map(|due| store.keys_due(due).count()).sum();
-            let hidden = store.hidden_len(slots.clone());
-            let count = slots.map(|slot| store.len_in(slot)).sum::<usize>() - expired - hidden;
-            Reply::Integer(count as i64)
-        }
+        AllKeys::DbSize => Reply::Integer(count(store, slots, now_ms) as i64),
         // Only an older release forwards these as commands instead of `Task::FlushDb`.
         AllKeys::FlushDb | AllKeys::FlushAll => {
             return flushdb::step(store, &Overlay::default(), slots, LogIndex(u64::MAX), None);
@@ -99,6 +92,14 @@ pub(crate) fn evaluate(
         AllKeys::KeyRange(_) => Reply::error("ERR malformed range request from a peer"),
     };
     Ok((reply, Vec::new()))
+}
+
+pub(crate) fn count(store: &Store, slots: Range<u16>, now_ms: u64) -> usize {
+    let due = store.due(Due::default(), now_ms).take(EXPIRED_COUNT_MAX);
+    let due = due.filter(|due| slots.contains(&due.slot()));
+    let expired: usize = due.map(|due| store.keys_due(due).count()).sum();
+    let hidden = store.hidden_len(slots.clone());
+    slots.map(|slot| store.len_in(slot)).sum::<usize>() - expired - hidden
 }
 
 /// Fails if the bucket of this hash slot has spilled keys, which must be reloaded before the slot

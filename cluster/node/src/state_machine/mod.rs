@@ -8,7 +8,7 @@
 //! | `clock` | the time by which a group's keys expire |
 //! | `overlay` | the leader's proposed but unapplied writes |
 //! | `view` | the state on which a command is evaluated |
-//! | `key_scan`, `flushdb`, `range` | commands over many keys, within one group |
+//! | `key_scan`, `shard_keys`, `flushdb`, `range` | commands over many keys, within one group |
 //! | `snapshot_view`, `ingest` | reading and installing a snapshot of a shard |
 //! | `meta_record` | the durable state of a group other than its entries |
 //! | `keyspaces_record` | the log record that announces keyspaces |
@@ -30,6 +30,7 @@ pub(crate) use self::range::{
     PAGE_SIZE_MAX, Part, no_ordered_index_error, range_from, read_range, string_size, value_of,
 };
 pub(crate) use self::sessions::{SAVED_REPLY_SIZE_MAX, SESSION_WINDOW_MAX, SessionLookup};
+pub(crate) use self::shard_keys::ShardKeys;
 pub(crate) use self::snapshot_view::{SnapshotView, ViewEntry};
 pub(crate) use self::time_mapping::TimeMapping;
 pub(crate) use self::transactions::Transactions;
@@ -46,6 +47,7 @@ mod overlay;
 mod paged_keys;
 mod range;
 mod sessions;
+mod shard_keys;
 mod snapshot_view;
 mod time_mapping;
 mod transactions;

@@ -43,6 +43,11 @@ impl Overlay {
         self.keys.iter().filter(|(_, write)| write.value.is_some()).map(|(key, _)| &key[..])
     }
 
+    /// Returns the keys with a pending write, in no particular order.
+    pub(crate) fn keys(&self) -> impl Iterator<Item = &Bytes> {
+        self.keys.keys()
+    }
+
     pub(crate) fn push(&mut self, key: Bytes, write: PendingWrite) {
         if write.value.is_none() && !is_hidden(&key) {
             self.note_pending_delete(&key, write.index);

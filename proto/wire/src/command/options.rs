@@ -68,10 +68,22 @@ pub fn offset(arguments: List<'_>) -> Result<u64> {
     integer(arguments, 1)?.try_into().map_err(|_| CommandError::Other("ERR offset is out of range"))
 }
 
+/// `SET` without the option `IFEQ`.
 #[inline]
 pub fn set(arguments: List<'_>) -> Result<SetOptions> {
-    let mut options = SetOptions::default();
-    let (mut index, mut expiry) = (2, None::<(usize, &[u8])>);
+    let (options, expected) = set_options("set", arguments.skip(2))?;
+    expected.map_or(Ok(options), |_| Err(CommandError::Syntax))
+}
+
+/// Reads arguments that are all options of `SET`. Also returns the value of `IFEQ`.
+#[doc(hidden)]
+#[inline]
+pub fn set_options<'a>(
+    command: &'static str,
+    arguments: List<'a>,
+) -> Result<(SetOptions, Option<&'a [u8]>)> {
+    let (mut options, mut expected) = (SetOptions::default(), None);
+    let (mut index, mut expiry) = (0, None::<(usize, &[u8])>);
     while let Some(option) = arguments.get(index) {
         if is_keyword(option, "nx") && options.condition != Some(SetCondition::Present) {
             options.condition = Some(SetCondition::Absent);
@@ -79,6 +91,9 @@ pub fn set(arguments: List<'_>) -> Result<SetOptions> {
             options.condition = Some(SetCondition::Present);
         } else if is_keyword(option, "get") {
             options.get = true;
+        } else if is_keyword(option, "ifeq") && expected.is_none() {
+            index += 1;
+            expected = Some(argument(arguments, index)?);
         } else if is_keyword(option, "keepttl") && expiry.is_none() {
             options.expiry = Expiry::Keep;
         } else if options.expiry == Expiry::Clear
@@ -92,10 +107,12 @@ pub fn set(arguments: List<'_>) -> Result<SetOptions> {
         }
         index += 1;
     }
-    if let Some((index, _)) = expiry {
-        options.expiry = expiry_option("set", arguments, index)?;
+    if expected.is_some() && options.condition.is_some() {
+        return Err(CommandError::Syntax);
+    } else if let Some((index, _)) = expiry {
+        options.expiry = expiry_option(command, arguments, index)?;
     }
-    Ok(options)
+    Ok((options, expected))
 }
 
 /// `SETEX` or `PSETEX`.

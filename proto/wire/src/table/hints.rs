@@ -71,13 +71,13 @@ pub(super) const TIPS: Table = &[
         latency|histogram latency|history latency|latest latency|reset script|flush script|load \
         slowlog|get slowlog|len slowlog|reset"),
     ("request_policy:all_shards", "dbsize flushall flushdb info keys memory|stats ping randomkey script|exists wait"),
-    ("request_policy:multi_shard", "del exists mget mset touch unlink"),
+    ("request_policy:multi_shard", "del exists mget mset msetex touch unlink"),
     ("request_policy:special", "scan"),
     ("response_policy:agg_logical_and", "script|exists"),
     ("response_policy:agg_min", "wait"),
     ("response_policy:agg_sum", "dbsize del exists latency|reset slowlog|len touch unlink"),
     ("response_policy:all_succeeded", "client|setinfo client|setname config|resetstat config|set flushall \
-        flushdb mset ping script|flush script|load slowlog|reset"),
+        flushdb mset msetex ping script|flush script|load slowlog|reset"),
     ("response_policy:special", "info latency|histogram latency|history latency|latest memory|stats randomkey scan"),
 ];
 
@@ -92,7 +92,8 @@ pub(super) const KEY_FLAGS: Table = &[
     ("RO access,OW update,OW update", "georadius georadiusbymember"),
     ("RO access,RO access", "sort_ro"),
     ("RO access,RO access,OW update", "sort"),
-    ("RW access", "pfcount"),
+    ("RM delete", "delifeq"),
+    ("RW access", "hgetex pfcount"),
     ("RW access delete", "blmpop blpop brpop bzmpop bzpopmax bzpopmin lmpop lpop rpop spop zmpop zpopmax \
         zpopmin"),
     ("RW access delete,OW insert", "renamenx"),
@@ -103,11 +104,11 @@ pub(super) const KEY_FLAGS: Table = &[
     ("RW access update variable_flags", "bitfield set"),
     ("RW delete", "hdel lrem ltrim srem xautoclaim xdel xgroup|delconsumer xgroup|destroy xtrim zrem \
         zremrangebylex zremrangebyrank zremrangebyscore"),
-    ("RW insert", "append hsetnx linsert lpush lpushx pfadd rpush rpushx sadd xgroup|create \
+    ("RW insert", "append hsetex hsetnx linsert lpush lpushx pfadd rpush rpushx sadd xgroup|create \
         xgroup|createconsumer"),
     ("RW update", "xclaim zadd"),
     ("OW insert", "msetnx setnx"),
-    ("OW update", "mset psetex restore setex"),
+    ("OW update", "mset msetex psetex restore setex"),
     ("OW update,RO access", "bitop geosearchstore sdiffstore sinterstore sunionstore zdiffstore \
         zinterstore zrangestore zunionstore"),
     ("not_key", "spublish ssubscribe sunsubscribe"),

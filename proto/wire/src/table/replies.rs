@@ -260,7 +260,9 @@ fn key_specifications(info: &Spec) -> Vec<Reply> {
     // `lastkey` is relative to the first key, unless it is negative.
     let last = if last < 0 { last } else { last - first };
     searches.extend((first != 0).then(|| (index(first), range(last, 0))));
-    let counted = || find("keynum", [("keynumidx", 0), ("firstkey", 1), ("keystep", 1)]);
+    let counted = || {
+        find("keynum", [("keynumidx", 0), ("firstkey", 1), ("keystep", info.key_count_step.into())])
+    };
     searches.extend(info.key_count_index.map(|at| (index(at.into()), counted())));
     let streams = || (keyword("STREAMS", if is_write { 4 } else { 1 }), range(-1, 2));
     searches.extend(info.has_stream_keys.then(streams));

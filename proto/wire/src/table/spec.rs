@@ -1,5 +1,6 @@
 //! Describes a command independently of the command table, whose types cannot be extended.
 
+use core::iter::StepBy;
 use core::ops::Range;
 
 use super::permissions::KeyPermissions;
@@ -21,6 +22,9 @@ pub struct Spec {
     pub keys: KeyPositions,
     /// The index of an argument that gives the number of keys after it.
     pub key_count_index: Option<u8>,
+    /// The distance between those keys.
+    #[doc(hidden)]
+    pub key_count_step: u8,
     /// The keys are the first half of the arguments after the option `STREAMS`.
     pub has_stream_keys: bool,
     /// The group in `COMMAND DOCS`, such as `bitmap`. It also gives an ACL category.
@@ -51,6 +55,7 @@ impl Spec {
             keys,
             has_stream_keys: false,
             key_count_index: None,
+            key_count_step: 1,
             group: "server",
             since: "7.2.0",
             summary,
@@ -108,8 +113,11 @@ impl Spec {
             ..0 => (command.count() + 1).saturating_sub(last.unsigned_abs().into()),
         };
         let (mut next, step) = (usize::from(first), usize::from(step.max(1)));
-        let (mut listed, mut optional) =
-            if self.has_movable_keys() { self.movable_keys(command) } else { (0..0, None) };
+        let (mut listed, mut optional) = if self.has_movable_keys() {
+            self.movable_keys(command)
+        } else {
+            ((0..0).step_by(1), None)
+        };
         core::iter::from_fn(move || {
             if next < end {
                 next += step;
@@ -127,14 +135,16 @@ impl Spec {
     }
 
     /// Returns the positions of the counted keys or streams, and the key of the option.
-    fn movable_keys<'a>(&self, command: List<'a>) -> (Range<usize>, Option<&'a [u8]>) {
+    fn movable_keys<'a>(&self, command: List<'a>) -> (StepBy<Range<usize>>, Option<&'a [u8]>) {
+        let step = usize::from(self.key_count_step.max(1));
         let counted = self.key_count_index.map(usize::from).and_then(|index| {
-            let count = usize::try_from(parse_integer(command.get(index)?)?).ok()?;
+            let count =
+                usize::try_from(parse_integer(command.get(index)?)?).ok()?.checked_mul(step)?;
             (count < command.count() - index).then_some((index + 1, count))
         });
         let found = counted.or_else(|| self.has_stream_keys.then(|| stream_keys(command))?);
         let optional = self.key_option.and_then(|(_, find)| find(command.skip(1)));
-        (found.map_or(0..0, |(first, count)| first..first + count), optional)
+        (found.map_or(0..0, |(first, count)| first..first + count).step_by(step), optional)
     }
 
     /// Returns the name of the command that this is a subcommand of.

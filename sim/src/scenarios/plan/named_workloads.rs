@@ -107,11 +107,13 @@ pub enum NamedWorkload {
     WarmRestart,
     /// Counters and collections in a multi-master keyspace, whose concurrent changes must merge.
     MergingTypes,
+    /// Transactions flush, refill and list keyspaces with one shard. `Commands` then also sends those of Valkey 9.
+    Refills,
 }
 
 /// Each workload in the order of the variants, with its name and the numbers of its clients in a decision
 /// log. No main client has such a number.
-const TABLE: [(NamedWorkload, &str, Range<u32>); 41] = [
+const TABLE: [(NamedWorkload, &str, Range<u32>); 42] = [
     (NamedWorkload::Commands, "commands", 1_000..1_004),
     (NamedWorkload::ManyKeys, "many-keys", 1_010..1_011),
     (NamedWorkload::PrimaryReplica, "primary-replica", 1_020..1_025),
@@ -153,6 +155,7 @@ const TABLE: [(NamedWorkload, &str, Range<u32>); 41] = [
     (NamedWorkload::DurableLeases, "durable-leases", 0..0),
     (NamedWorkload::WarmRestart, "warm-restart", 0..0),
     (NamedWorkload::MergingTypes, "merging-types", 1_270..1_275),
+    (NamedWorkload::Refills, "refills", 1_280..1_284),
 ];
 
 impl NamedWorkload {

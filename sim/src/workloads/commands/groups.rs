@@ -132,6 +132,9 @@ impl Group {
             // Their sequences rely on finding the keys as they have left them.
             if is_private && client.keyspace.mode == Replication::Paxos && random.coin() {
                 generator.enable_extras();
+                if world.plan.knobs.has_workload(NamedWorkload::Refills) {
+                    generator.enable_valkey_9();
+                }
             }
         }
         if can_span && !has_many_keys && random.coin() {

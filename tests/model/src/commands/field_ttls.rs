@@ -2,12 +2,13 @@
 //!
 //! **Invariant.** An absolute expiry time is long before or long after the run.
 
-use super::collections::{at_least, keyword, load, update};
+use super::collections::{at_least, keyword, load, rewrite, update};
 use super::expiry::Unit::{self, Ms, Seconds, UnixMs, UnixSeconds};
 use super::expiry::{deadline, time_reply};
-use super::{Failure, Model, Outcome, Rejected, read, write};
+use super::strings::pairs;
+use super::{Failure, Model, Options, Outcome, Rejected, read, write};
 use crate::reply::{Expected, Reply};
-use crate::state::{Evaluation, Interval};
+use crate::state::{Entry, Evaluation, Interval};
 use crate::value::Hash;
 
 pub(super) const MODELS: &[Model] = &[
@@ -25,6 +26,107 @@ pub(super) const MODELS: &[Model] = &[
     read("hexpiretime", -5, "key fields", |it, words| times(it, words, UnixSeconds)),
     read("hpexpiretime", -5, "key fields", |it, words| times(it, words, UnixMs)),
 ];
+
+pub(super) const VALKEY_9_MODELS: &[Model] = &[
+    write("hgetdel", -5, "key fields", get_del),
+    write("hgetex", -5, "key read-field-ttl fields", get_ex),
+    write("hsetex", -6, "key field-condition written-field-ttl field-pairs", set_ex),
+];
+
+const TTLS: [&str; 6] = ["KEEPTTL", "PERSIST", "EX", "PX", "EXAT", "PXAT"];
+const TIMES: [&str; 4] = ["EX time", "PX time", "EXAT time", "PXAT time"];
+
+/// What the options of `HSETEX` or `HGETEX` do to a TTL.
+#[derive(Clone, Copy)]
+enum Ttl {
+    Keep,
+    Set(Option<Interval>),
+    Passed,
+}
+
+/// Parses the options before `FIELDS`, and also returns the words from there on.
+fn options<'a>(
+    words: &'a [Vec<u8>],
+    flags: &[&'static str],
+) -> Result<(Options<'a>, &'a [Vec<u8>]), Failure> {
+    let end = words.iter().position(|word| word.eq_ignore_ascii_case(b"FIELDS")).ok_or(Rejected)?;
+    Ok((Options::parse(&words[..end], &[flags, &TIMES].concat())?, &words[end..]))
+}
+
+fn ttl(it: &Evaluation<'_>, options: &Options<'_>) -> Result<Option<Ttl>, Failure> {
+    let (keyword, unit) = match options.one_of(&TTLS)? {
+        None => return Ok(None),
+        Some("KEEPTTL") => return Ok(Some(Ttl::Keep)),
+        Some("PERSIST") => return Ok(Some(Ttl::Set(None))),
+        Some("EX") => ("EX", Seconds),
+        Some("PX") => ("PX", Ms),
+        Some("EXAT") => ("EXAT", UnixSeconds),
+        Some(_) => ("PXAT", UnixMs),
+    };
+    let number = at_least(0, options.value(keyword).ok_or(Rejected)?)? as i64;
+    let new = deadline(it, number, unit)?;
+    let has_passed = number == 0 || new.latest_ms < it.time.now.earliest_ms;
+    Ok(Some(if has_passed { Ttl::Passed } else { Ttl::Set(Some(new)) }))
+}
+
+fn set_ex(it: &mut Evaluation<'_>, words: &[Vec<u8>]) -> Outcome {
+    let (options, rest) = options(&words[1..], &["NX", "XX", "FNX", "FXX", "KEEPTTL"])?;
+    let [_, count, items @ ..] = rest else { return Err(Rejected) };
+    let (items, _) = (pairs(items)?, options.one_of(&TTLS)?);
+    let (on_key, on_fields) = (options.one_of(&["NX", "XX"])?, options.one_of(&["FNX", "FXX"])?);
+    if at_least(1, count)? != items.len() {
+        return Err(Rejected);
+    }
+    let mut hash: Hash = load(it, &words[0])?;
+    let fails =
+        |keyword| items.iter().any(|[field, _]| hash.contains_key(field) != (keyword == "FXX"));
+    if on_key.is_some_and(|keyword| hash.is_empty() != (keyword == "NX")) {
+        return Ok(Expected::integer(0));
+    }
+    let ttl = ttl(it, &options)?;
+    if on_fields.is_some_and(fails) {
+        return Ok(Expected::integer(0));
+    }
+    for [field, value] in items {
+        let old = hash.remove(field);
+        let deadline = match ttl {
+            None => None,
+            Some(Ttl::Keep) => old.and_then(|old| old.deadline),
+            Some(Ttl::Set(new)) => new,
+            Some(Ttl::Passed) => continue,
+        };
+        hash.insert(field.clone(), Entry { value: value.clone(), deadline });
+    }
+    rewrite(it, &words[0], hash);
+    Ok(Expected::integer(1))
+}
+
+fn get_ex(it: &mut Evaluation<'_>, words: &[Vec<u8>]) -> Outcome {
+    let (options, rest) = options(&words[1..], &["PERSIST"])?;
+    let ttl = ttl(it, &options)?.unwrap_or(Ttl::Keep);
+    get_and_change(it, &words[0], fields(rest)?, ttl)
+}
+
+fn get_del(it: &mut Evaluation<'_>, words: &[Vec<u8>]) -> Outcome {
+    get_and_change(it, &words[0], fields(&words[1..])?, Ttl::Passed)
+}
+
+fn get_and_change(it: &mut Evaluation<'_>, key: &[u8], fields: &[Vec<u8>], ttl: Ttl) -> Outcome {
+    let (mut hash, mut values) = (load::<Hash>(it, key)?, Vec::new());
+    for field in fields {
+        values.push(Expected::bulk_or_null(hash.get(field).map(|entry| entry.value.clone())));
+        match (ttl, hash.get_mut(field)) {
+            (Ttl::Set(new), Some(entry)) => {
+                entry.deadline = new;
+                it.allow_abort(key); // The time may be the same as before.
+            }
+            (Ttl::Passed, Some(_)) => drop(hash.remove(field)),
+            _ => (),
+        }
+    }
+    update(it, key, hash);
+    Ok(Expected::Array(values))
+}
 
 /// Parses `FIELDS count field [field ...]`.
 fn fields(words: &[Vec<u8>]) -> Result<&[Vec<u8>], Failure> {

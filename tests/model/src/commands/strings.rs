@@ -1,10 +1,14 @@
 //! Commands on string values.
 
+use super::collections::at_least;
 use super::expiry::{self, Unit};
-use super::{Failure, Model, Options, Outcome, Rejected, WrongType, integer, model, typed};
+use super::{Failure, Model, Options, Outcome, Rejected, WrongType, integer, model, typed, write};
 use crate::reply::Expected;
 use crate::state::{Entry, Evaluation, Interval};
 use crate::value::{Contents, Type};
+
+/// A key and its value.
+type Pair = [Vec<u8>; 2];
 
 pub(super) const MODELS: &[Model] = &[
     model("append", "key value", append),
@@ -34,6 +38,16 @@ pub(super) const MODELS: &[Model] = &[
     model("substr", "key index index", get_range),
 ];
 
+pub(super) const VALKEY_9_MODELS: &[Model] = &[
+    write("delifeq", 3, "key compared", del_if_equal),
+    write("msetex", -4, "counted-pairs", m_set_ex).keys(2, 2).with(MSETEX_OPTIONS),
+];
+
+type Words = [Vec<u8>];
+
+const MSETEX_OPTIONS: &[&str] =
+    &["NX", "XX", "KEEPTTL", "EX seconds", "PX ms", "EXAT unix-seconds", "PXAT unix-ms"];
+/// `IFEQ` is drawn only with the commands of Valkey 9.
 const SET_OPTIONS: &[&str] =
     &["NX", "XX", "GET", "KEEPTTL", "EX seconds", "PX ms", "EXAT unix-seconds", "PXAT unix-ms"];
 const GETEX_OPTIONS: &[&str] =
@@ -46,14 +60,20 @@ const EXACT_FLOAT_MAX: f64 = 1e12;
 const FLOAT_TOLERANCE: f64 = 1e-14;
 
 fn set(it: &mut Evaluation<'_>, words: &[Vec<u8>]) -> Outcome {
-    let options = Options::parse(&words[2..], SET_OPTIONS)?;
-    let condition = options.one_of(&["NX", "XX"])?;
+    let options = Options::parse(&words[2..], &[SET_OPTIONS, &["IFEQ value"]].concat())?;
+    let condition = options.one_of(&["NX", "XX", "IFEQ"])?;
+    if 1 < options.values("IFEQ").len() {
+        return Err(Rejected);
+    }
     let deadline = deadline_option(it, &options)?;
     let old = it.get(&words[0]);
     if options.has("GET") && old.as_ref().is_some_and(|old| old.value.kind() != Type::String) {
         return Err(WrongType);
     }
-    let is_allowed = condition.is_none_or(|keyword| old.is_some() == (keyword == "XX"));
+    let is_allowed = match options.value("IFEQ") {
+        Some(expected) => string(it, &words[0])?.as_deref() == Some(expected),
+        None => condition.is_none_or(|keyword| old.is_some() == (keyword == "XX")),
+    };
     if is_allowed {
         let kept = old.as_ref().and_then(|old| old.deadline).filter(|_| options.has("KEEPTTL"));
         it.put(&words[0], Entry { value: words[1].clone(), deadline: deadline.or(kept) });
@@ -145,6 +165,41 @@ fn m_set_nx(it: &mut Evaluation<'_>, words: &[Vec<u8>]) -> Outcome {
         m_set(it, words)?;
     }
     Ok(Expected::integer(are_absent))
+}
+
+fn m_set_ex(it: &mut Evaluation<'_>, words: &Words) -> Outcome {
+    let (pairs, options) = counted_pairs(words)?;
+    let options = Options::parse(options, MSETEX_OPTIONS)?;
+    let (condition, deadline) = (options.one_of(&["NX", "XX"])?, deadline_option(it, &options)?);
+    let mut old = Vec::new();
+    if condition.is_some() || options.has("KEEPTTL") {
+        old.extend(pairs.iter().map(|[key, _]| it.get(key)));
+    }
+    if condition.is_some_and(|keyword| old.iter().any(|old| old.is_some() != (keyword == "XX"))) {
+        return Ok(Expected::integer(0));
+    }
+    old.resize(pairs.len(), None);
+    for ([key, value], old) in pairs.iter().zip(old) {
+        let kept = old.and_then(|old| old.deadline).filter(|_| options.has("KEEPTTL"));
+        it.put(key, Entry { value: value.clone(), deadline: deadline.or(kept) });
+    }
+    Ok(Expected::integer(1))
+}
+
+fn del_if_equal(it: &mut Evaluation<'_>, words: &Words) -> Outcome {
+    let is_equal = string(it, &words[0])?.as_ref() == Some(&words[1]);
+    if is_equal {
+        it.remove(&words[0]);
+    }
+    Ok(Expected::integer(is_equal))
+}
+
+/// Parses `count key value [key value ...]`, and also returns the words after those.
+pub(super) fn counted_pairs(words: &Words) -> Result<(&[Pair], &Words), Failure> {
+    let (count, rest) = words.split_first().ok_or(Rejected)?;
+    let (counted, rest) =
+        rest.split_at_checked(at_least(1, count)?.saturating_mul(2)).ok_or(Rejected)?;
+    Ok((pairs(counted)?, rest))
 }
 
 pub(super) fn pairs(words: &[Vec<u8>]) -> Result<&[[Vec<u8>; 2]], Failure> {

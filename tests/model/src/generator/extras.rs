@@ -53,6 +53,12 @@ impl Generator {
         self.enable_extras();
     }
 
+    /// Adds `HSETEX`, `HGETEX`, `HGETDEL`, `MSETEX`, `DELIFEQ` and `SET` with `IFEQ` to the extras.
+    #[doc(hidden)]
+    pub fn enable_valkey_9(&mut self) {
+        self.has_valkey_9 = true;
+    }
+
     /// Returns false for the keys of HyperLogLogs and geospatial indexes, whose whole values the model
     /// does not know.
     pub(crate) fn is_readable(key: &[u8]) -> bool {
@@ -124,6 +130,9 @@ impl Generator {
     }
 
     pub(super) fn extra_command(&mut self, topic: Topic) -> Command {
+        if self.has_valkey_9 && matches!(topic, Topic::FieldTtls | Topic::Lcs) && self.one_in(2) {
+            return self.valkey_9_command(topic);
+        }
         let candidates = match (topic, self.below(8)) {
             (_, 0) if self.one_in(2) => return self.words("COPY key key REPLACE | RENAME key key"),
             (_, 0) => {
@@ -141,6 +150,20 @@ impl Generator {
         };
         let info = self.pick(&candidates);
         self.command(info)
+    }
+
+    fn valkey_9_command(&mut self, topic: Topic) -> Command {
+        if topic == Topic::Lcs && self.one_in(2) {
+            return self.words(
+                "SET key compared | SET key compared IFEQ compared | SET key compared IFEQ compared GET \
+                | SET key compared PX ms IFEQ compared | SET key compared IFEQ compared XX",
+            );
+        }
+        let name = match topic {
+            Topic::Lcs => self.pick(&["msetex", "msetex", "delifeq"]),
+            _ => self.pick(&["hsetex", "hsetex", "hgetex", "hgetex", "hgetdel"]),
+        };
+        self.named(name)
     }
 
     /// Writes a set, and the keys that patterns name. The strings are distinct, because `ALPHA`
@@ -179,6 +202,16 @@ impl Generator {
                 let stated = if self.one_in(30) { self.pick(&[0, -1, 99]) } else { count as i64 };
                 format!("FIELDS {stated} {}", "ttl-field ".repeat(count))
             }
+            "field-pairs" | "counted-pairs" => {
+                let count = 1 + self.below(3);
+                let stated = if self.one_in(30) { self.pick(&[0, -1, 99]) } else { count as i64 };
+                match placeholder {
+                    "field-pairs" => {
+                        format!("FIELDS {stated} {}", "ttl-field value ".repeat(count))
+                    }
+                    _ => format!("{stated} {}", "key compared ".repeat(count)),
+                }
+            }
             "place" => self.below(PLACE_COUNT).to_string(),
             "point" => self.point(PLACE_COUNT),
             "located-place" => {
@@ -215,6 +248,13 @@ fn syntax(placeholder: &str) -> Option<&'static str> {
         "condition" => "| | | NX | XX | GT | LT",
         "long-seconds" => "100000 | 200000 | 300000 | 400000 | 0 | -1",
         "long-ms" => "100000000 | 200000499 | 300000500 | 400000000 | 0 | 1.5",
+        "compared" => "1 | 1 | 22",
+        "field-condition" => "| | | | NX | XX | FNX | FXX | FXX XX | FNX FXX",
+        "field-time" => "EX long-seconds | PX long-ms | EXAT unix-seconds | PXAT unix-ms",
+        "read-field-ttl" => "| PERSIST | field-time | field-time | field-time | KEEPTTL",
+        "written-field-ttl" => {
+            "| KEEPTTL | KEEPTTL | field-time | field-time | field-time | PERSIST"
+        }
         "direction" => "| ASC | DESC",
         // The set in `side-key` has no order of its own.
         "sort-arguments" => "sort-source sort-limit sort-get sort-get",

@@ -18,6 +18,7 @@ fn generator(seed: u64) -> Generator {
     let mut generator = Generator::new(seed, options);
     generator.enable_streams();
     generator.enable_all_extras();
+    generator.enable_valkey_9();
     generator
 }
 
@@ -55,7 +56,9 @@ fn every_data_command_is_drawn_with_each_of_its_options() {
 #[test]
 fn every_keyword_of_the_parser_is_an_option_of_a_model() {
     let options = data_commands().filter_map(model_of).flat_map(|model| model.options);
-    let known: BTreeSet<&str> = options.filter_map(|option| option.split(' ').next()).collect();
+    // `valkey_9_command` draws `IFEQ`.
+    let known: BTreeSet<&str> =
+        options.filter_map(|option| option.split(' ').next()).chain(["IFEQ"]).collect();
     let source = fs::read_to_string("../../proto/wire/src/command/options.rs").unwrap();
     let calls = source.split("is_keyword(").skip(1);
     let mut parsed =

@@ -48,10 +48,15 @@ const fn row(
 }
 
 /// Reads `FIELDS count field…`.
-fn fields_at(arguments: List<'_>, at: usize) -> Result<List<'_>> {
+pub(super) fn fields_at(arguments: List<'_>, at: usize) -> Result<List<'_>> {
+    items_at(arguments, at, 1)
+}
+
+/// Like `fields_at`, with `width` arguments for each field.
+pub(super) fn items_at(arguments: List<'_>, at: usize, width: usize) -> Result<List<'_>> {
     let has_count = at + 1 < arguments.count() && keyword(arguments, at, &["fields"]).is_ok();
     match if has_count { integer(arguments, at + 1)? } else { 0 } {
-        count @ 1.. if count as usize == arguments.count() - at - 2 => {
+        count @ 1.. if (count as usize).checked_mul(width) == Some(arguments.count() - at - 2) => {
             Ok(arguments.skip(at as u32 + 2))
         }
         _ if !has_count => {
@@ -63,6 +68,17 @@ fn fields_at(arguments: List<'_>, at: usize) -> Result<List<'_>> {
     }
 }
 
+/// Converts an argument of the command `name` to Unix milliseconds.
+pub(super) fn expiry_time(name: &str, number: i64, time: Time, now_ms: u64) -> Result<u64> {
+    let unit_ms = if matches!(time, InSeconds | AtSeconds) { 1000 } else { 1 };
+    let start_ms = if matches!(time, InSeconds | InMs) { now_ms as i64 } else { 0 };
+    let at_ms =
+        number.checked_mul(unit_ms).filter(|ms| 0 <= *ms).and_then(|ms| ms.checked_add(start_ms));
+    at_ms
+        .map(|ms| ms as u64)
+        .ok_or_else(|| rejected(format!("ERR invalid expire time in '{name}' command")))
+}
+
 fn expire<'a>(
     evaluation: &mut Evaluation<'_, 'a>,
     arguments: List<'a>,
@@ -72,14 +88,7 @@ fn expire<'a>(
     let condition = keyword(arguments, 2, &["nx", "xx", "gt", "lt"]).ok();
     let fields = fields_at(arguments, 2 + usize::from(condition.is_some()))?;
     let now_ms = evaluation.field_time_ms(argument(arguments, 0)?);
-    let unit_ms = if matches!(time, InSeconds | AtSeconds) { 1000 } else { 1 };
-    let start_ms = if matches!(time, InSeconds | InMs) { now_ms as i64 } else { 0 };
-    let new = integer(arguments, 1)?
-        .checked_mul(unit_ms)
-        .filter(|ms| 0 <= *ms)
-        .and_then(|ms| ms.checked_add(start_ms));
-    let new =
-        new.ok_or_else(|| rejected(format!("ERR invalid expire time in '{name}' command")))? as u64;
+    let new = expiry_time(name, integer(arguments, 1)?, time, now_ms)?;
     let events: Events =
         if new <= now_ms { &[Event::Hash("hdel")] } else { &[Event::Hash("hexpire")] };
     edit(evaluation, (argument(arguments, 0)?, fields), events, |old| {

@@ -45,7 +45,7 @@ fn get_many<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> Eva
     each(arguments.iter().skip(1), |field| value_of(&mut hash, field)).map(Reply::Array)
 }
 
-fn value_of(hash: &mut Collection<'_, '_>, field: &[u8]) -> Result<Reply> {
+pub(super) fn value_of(hash: &mut Collection<'_, '_>, field: &[u8]) -> Result<Reply> {
     let Some((value, _)) = hash.get(field)? else { return Ok(Reply::Null) };
     let (size, reply) = (value.len(), Reply::bulk(value));
     hash.charge(size).map(|()| reply)

@@ -10,6 +10,7 @@ pub(super) mod arguments;
 mod bits;
 pub(super) mod collections;
 mod dump;
+mod field_options;
 mod field_ttls;
 pub(super) mod fold;
 mod geo;
@@ -35,6 +36,7 @@ pub(super) const FAMILIES: &[&[DataCommand]] = &[
     all_keys::COMMANDS,
     bits::COMMANDS,
     hashes::COMMANDS,
+    field_options::COMMANDS,
     field_ttls::COMMANDS,
     lcs::COMMANDS,
     leases::COMMANDS,

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::ops::Range;
 
-use evenkeel_core::placement::catalog::VERSION_FIRST;
+use evenkeel_core::placement::catalog::{VERSION_FIRST, VERSION_VALKEY_9};
 use evenkeel_core::planted::PlantedBug;
 use evenkeel_engine::ValueType;
 use evenkeel_wire::arguments::List;
@@ -13,18 +13,18 @@ use evenkeel_wire::number::parse_integer;
 use evenkeel_wire::reply::Reply;
 use evenkeel_wire::table::permissions::{TAKE, UPDATE};
 
-use super::arguments::{argument, integer, pairs_from};
+use super::arguments::{argument, at_least, integer, pairs_from};
 use super::collections::count_reply;
 use super::keys::set_expiry;
 use super::{ADDS, Docs, FAST, READS, REMOVES, basic_row, number, spec};
 use crate::command::properties::{
-    CHANGES_TTL, CONDITIONAL, MULTI_MASTER, ONLY_READS, OVERWRITES, PLAIN_GET, PLAIN_SET,
+    CHANGES_TTL, COMPARES, CONDITIONAL, MULTI_MASTER, ONLY_READS, OVERWRITES, PLAIN_GET, PLAIN_SET,
     Properties, RETURNS_STRINGS, TIMED_IN_BATCHES, TOUCHES, WRITES_ARGUMENTS, only_if,
 };
 use crate::command::registry::{DataCommand, Handler};
 use crate::command::scatter::Merge;
 use crate::evaluation::events::Event;
-use crate::evaluation::{EvalResult, Evaluation, LiveKey, rejected, reply_too_large};
+use crate::evaluation::{EvalError, EvalResult, Evaluation, LiveKey, rejected, reply_too_large};
 use crate::types::string::StringValue;
 
 #[rustfmt::skip] // One row per line.
@@ -32,6 +32,7 @@ pub(super) const COMMANDS: &[DataCommand] = &[
     row("append", 3, ADDS | FAST, ("2.0.0", "Appends bytes to a key's value."), append).with(TIMED_IN_BATCHES).notifying(&[Event::String("append")]),
     row("decr", 2, ADDS | FAST, ("1.0.0", "Subtracts 1 from an integer value."), |evaluation, arguments| incr_by(evaluation, arguments, -1)).needing(&[UPDATE]).with(WRITES_ARGUMENTS | TIMED_IN_BATCHES).notifying(&[Event::String("incrby")]),
     row("decrby", 3, ADDS | FAST, ("1.0.0", "Subtracts the given amount from an integer value."), |evaluation, arguments| incr_by(evaluation, arguments, options::decrement(arguments)?)).checked_by(|arguments| options::decrement(arguments).map(|_| 0)).needing(&[UPDATE]).with(WRITES_ARGUMENTS | TIMED_IN_BATCHES).notifying(&[Event::String("incrby")]),
+    row("delifeq", 3, REMOVES | FAST, ("9.0.0", "Deletes a key if it has the given value."), del_if_equal).needing(&[TAKE]).since(VERSION_VALKEY_9),
     row("get", 2, READS | FAST, ("1.0.0", "Returns a key's value."), get).with(RETURNS_STRINGS | PLAIN_GET | TIMED_IN_BATCHES),
     row("getdel", 2, REMOVES | FAST, ("6.2.0", "Returns a key's value and deletes the key."), get_del).needing(&[TAKE]).with(RETURNS_STRINGS | TIMED_IN_BATCHES),
     row("getex", -2, REMOVES | FAST, ("6.2.0", "Returns a key's value and sets its expiry."), get_ex).checked_by(check_get_ex).needing(&[UPDATE]).with(RETURNS_STRINGS | TOUCHES | CHANGES_TTL | MULTI_MASTER | TIMED_IN_BATCHES),
@@ -42,9 +43,10 @@ pub(super) const COMMANDS: &[DataCommand] = &[
     row("incrbyfloat", 3, ADDS | FAST, ("2.6.0", "Adds a floating-point amount to a numeric value."), incr_by_float).checked_by(|arguments| options::float_increment(arguments).map(|_| 0)).needing(&[UPDATE]).with(TIMED_IN_BATCHES).notifying(&[Event::String("incrbyfloat")]),
     row("mget", -2, READS | FAST, ("1.0.0", "Returns the values of several keys."), m_get).keys_every(1).split_and(Merge::Gather).with(RETURNS_STRINGS),
     row("mset", -3, ADDS, ("1.0.1", "Sets several keys. Atomic for keys in the same shard."), m_set).keys_every(2).split_and(Merge::AllOk).with(OVERWRITES | MULTI_MASTER),
+    row("msetex", -4, ADDS, ("9.1.0", "Sets several keys atomically, with one TTL or condition."), m_set_ex).counting_pairs(1).checked_by(check_m_set_ex).with(MULTI_MASTER).since(VERSION_VALKEY_9),
     row("msetnx", -3, ADDS, ("1.0.1", "Sets several keys if none of them exists."), m_set_nx).keys_every(2),
     row("psetex", 4, ADDS, ("2.6.0", "Sets a key with a TTL in milliseconds."), |evaluation, arguments| set(evaluation, arguments, 2, options::set_ex(arguments, Time::InMs)?)).checked_by(|arguments| options::set_ex(arguments, Time::InMs).map(|_| 0)).with(WRITES_ARGUMENTS | OVERWRITES | MULTI_MASTER | TIMED_IN_BATCHES),
-    row("set", -3, ADDS, ("1.0.0", "Sets a key."), |evaluation, arguments| set(evaluation, arguments, 1, options::set(arguments)?)).checked_by(check_set).with(WRITES_ARGUMENTS | MULTI_MASTER | TIMED_IN_BATCHES),
+    row("set", -3, ADDS, ("1.0.0", "Sets a key."), set_with_options).checked_by(check_set).with(WRITES_ARGUMENTS | MULTI_MASTER | TIMED_IN_BATCHES),
     row("setex", 4, ADDS, ("2.0.0", "Sets a key with a TTL in seconds."), |evaluation, arguments| set(evaluation, arguments, 2, options::set_ex(arguments, Time::InSeconds)?)).checked_by(|arguments| options::set_ex(arguments, Time::InSeconds).map(|_| 0)).with(WRITES_ARGUMENTS | OVERWRITES | MULTI_MASTER | TIMED_IN_BATCHES),
     row("setnx", 3, ADDS | FAST, ("1.0.0", "Sets a key if it does not exist."), set_nx).with(WRITES_ARGUMENTS | TIMED_IN_BATCHES),
     row("setrange", 4, ADDS, ("2.2.0", "Overwrites a value starting at an offset."), set_range).checked_by(|arguments| options::offset(arguments).map(|_| 0)).extending_to(set_range_extent).notifying(&[Event::String("setrange")]),
@@ -75,11 +77,23 @@ fn check_set(arguments: List<'_>) -> Result<Properties, CommandError> {
     if arguments.count() == 2 {
         return Ok(OVERWRITES | PLAIN_SET);
     }
-    Ok(match options::set(arguments)? {
+    Ok(match options::set_options("set", arguments.skip(2))? {
+        (options, Some(_)) => CONDITIONAL | COMPARES | only_if(options.get, RETURNS_STRINGS),
+        (options, None) => properties_of(options),
+    })
+}
+
+/// Invalid arguments are left to the handler, so that they do not abort a transaction.
+fn check_m_set_ex(arguments: List<'_>) -> Result<Properties, CommandError> {
+    Ok(m_set_ex_arguments(arguments).map_or(0, |(_, options)| properties_of(options)))
+}
+
+fn properties_of(options: SetOptions) -> Properties {
+    match options {
         SetOptions { get: true, .. } => CONDITIONAL | RETURNS_STRINGS,
         SetOptions { condition: Some(_), .. } => CONDITIONAL,
         SetOptions { expiry, .. } => only_if(expiry != Expiry::Keep, OVERWRITES),
-    })
+    }
 }
 
 fn check_get_ex(arguments: List<'_>) -> Result<Properties, CommandError> {
@@ -88,6 +102,20 @@ fn check_get_ex(arguments: List<'_>) -> Result<Properties, CommandError> {
 
 fn get<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalResult<'a> {
     bulk_or_null(&evaluation.open_string(argument(arguments, 0)?)?)
+}
+
+fn set_with_options<'a>(
+    evaluation: &mut Evaluation<'_, 'a>,
+    arguments: List<'a>,
+) -> EvalResult<'a> {
+    let (options, expected) = options::set_options("set", arguments.skip(2))?;
+    if let Some(expected) = expected {
+        let old = evaluation.open_string(argument(arguments, 0)?)?;
+        if !is_equal(&old, expected)? {
+            return if options.get { bulk_or_null(&old) } else { Ok(Reply::Null) };
+        }
+    }
+    set(evaluation, arguments, 1, options)
 }
 
 fn set<'a>(
@@ -114,17 +142,40 @@ fn set<'a>(
     if !allowed {
         return Ok(old);
     }
-    let expires_at_ms = match options.expiry {
+    put(evaluation, (key, value), options.expiry, present)?;
+    Ok(if options.get { old } else { Reply::OK })
+}
+
+/// `present` is the expiry time of the key, if it exists. Only `Expiry::Keep` needs it.
+fn put<'a>(
+    evaluation: &mut Evaluation<'_, 'a>,
+    (key, value): (&'a [u8], &'a [u8]),
+    expiry: Expiry,
+    present: Option<u64>,
+) -> Result<(), EvalError<'a>> {
+    let expires_at_ms = match expiry {
         Expiry::Clear => evaluation.default_expiry(key),
         Expiry::Keep if PlantedBug::KeepTtlIgnored.is_planted() => 0,
         Expiry::Keep => present.unwrap_or_else(|| evaluation.default_expiry(key)),
         Expiry::At(deadline) => evaluation.at_ms(key, deadline),
     };
-    if expires_at_ms != 0 && options.expiry != Expiry::Keep {
+    if expires_at_ms != 0 && expiry != Expiry::Keep {
         evaluation.events.put = &[Event::String("set"), Event::Generic("expire")];
     }
-    evaluation.put(key, value, expires_at_ms)?;
-    Ok(if options.get { old } else { Reply::OK })
+    evaluation.put(key, value, expires_at_ms)
+}
+
+fn del_if_equal<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalResult<'a> {
+    let key = argument(arguments, 0)?;
+    let is_deleted = is_equal(&evaluation.open_string(key)?, argument(arguments, 1)?)?;
+    if is_deleted {
+        evaluation.delete(key);
+    }
+    Ok(Reply::Integer(is_deleted.into()))
+}
+
+fn is_equal<'a>(string: &StringValue<'_, 'a>, expected: &[u8]) -> Result<bool, EvalError<'a>> {
+    Ok(string.exists && string.size() == expected.len() && string.all()? == expected)
 }
 
 fn set_nx<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalResult<'a> {
@@ -244,6 +295,37 @@ fn m_set_nx<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> Eva
     }
     m_set(evaluation, arguments)?;
     Ok(Reply::Integer(1))
+}
+
+fn m_set_ex<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalResult<'a> {
+    let (count, SetOptions { condition, expiry, .. }) = m_set_ex_arguments(arguments)?;
+    let pairs = || pairs_from(arguments, 1).take(count);
+    let mut present = vec![None; count];
+    if condition.is_some() || expiry == Expiry::Keep {
+        present =
+            pairs().map(|(key, _)| evaluation.lookup(key).map(|it| it.expires_at_ms)).collect();
+    }
+    let is_allowed = match condition {
+        None => true,
+        Some(SetCondition::Absent) => present.iter().all(Option::is_none),
+        Some(SetCondition::Present) => present.iter().all(Option::is_some),
+    };
+    if is_allowed {
+        pairs().zip(present).try_for_each(|(pair, old)| put(evaluation, pair, expiry, old))?;
+    }
+    Ok(Reply::Integer(is_allowed.into()))
+}
+
+/// Returns the number of keys, and the options.
+fn m_set_ex_arguments(arguments: List<'_>) -> Result<(usize, SetOptions), CommandError> {
+    let count = at_least(arguments, 0, 1, "ERR invalid numkeys value or out of range")?;
+    if (arguments.count() - 1) / 2 < count {
+        return Err(CommandError::Syntax);
+    }
+    match options::set_options("msetex", arguments.skip(1 + 2 * count as u32))? {
+        (options @ SetOptions { get: false, .. }, None) => Ok((count, options)),
+        _ => Err(CommandError::Syntax),
+    }
 }
 
 fn offsets(arguments: List<'_>) -> Result<(i64, i64), CommandError> {

@@ -38,6 +38,8 @@ pub(crate) struct Effects {
     pub(crate) keys: BTreeMap<Bytes, KeyEffects>,
     /// The changed and deleted chunks of tables, by id and number.
     table_chunks: BTreeMap<(u64, u64), Option<Vec<u8>>>,
+    /// A keyspace in memory loses all of its keys before the writes.
+    pub(crate) is_flushed: bool,
     /// The keys whose values are on disk. If there are any, all other results are invalid.
     pub(crate) missing: BTreeSet<Bytes>,
     /// The key of another shard at which the transaction stopped.
@@ -69,6 +71,15 @@ pub(crate) struct KeyEffects {
 impl KeyEffects {
     pub(crate) fn is_put(&self) -> bool {
         self.put.is_some() && !self.is_deleted
+    }
+
+    /// Returns `None` if the key was not written.
+    pub(super) fn exists_after_write(&self, now_ms: u64) -> Option<bool> {
+        match self.put {
+            _ if self.is_deleted => Some(false),
+            Some((_, expires_at_ms, _)) => Some(expires_at_ms == 0 || now_ms < expires_at_ms),
+            None => None,
+        }
     }
 }
 
@@ -120,6 +131,7 @@ impl Effects {
     pub(crate) fn roll_back(&mut self) {
         self.changes.clear();
         self.table_chunks.clear();
+        self.is_flushed = false;
         for it in self.keys.values_mut() {
             *it = KeyEffects { version_read: it.version_read, ..KeyEffects::default() };
         }
@@ -249,6 +261,22 @@ impl<'a> Buffer<'a> {
         }
     }
 
+    /// Discards the writes so far, and hides all stored keys.
+    pub(super) fn flush_memory(&mut self) {
+        self.effects.is_flushed = true;
+        self.effects.table_chunks.clear();
+        for effects in self.effects.keys.values_mut() {
+            (effects.put, effects.is_deleted) = (None, false);
+        }
+        self.usage.release_all();
+    }
+
+    /// Deletes these keys, which must be all that exist, without an event for each.
+    pub(super) fn flush_by_deletes(&mut self, keys: Vec<Bytes>) -> Result<(), Reply> {
+        self.effects.changes.push(Change::of_all_keys());
+        keys.into_iter().try_for_each(|key| self.write(Write::Delete { key }))
+    }
+
     pub(crate) fn next_time_us(&mut self) -> u64 {
         self.effects.time_us = (self.environment.time_us)().max(self.effects.time_us + 1);
         self.effects.time_us
@@ -336,6 +364,7 @@ impl View for Buffer<'_> {
             Some(KeyEffects { put: Some((value, expires_at_ms, value_type)), .. }) => {
                 (Seen::Present { version: 1, expires_at_ms: *expires_at_ms, value }, *value_type)
             }
+            _ if self.effects.is_flushed => (Seen::Absent, ValueType::STRING),
             // Only a stored root can be copied in steps.
             None if let Some(CopyRequest { from, root, .. }) = CopyRequest::decode(key)
                 && !matches!(self.environment.view.get(from), Seen::Present { value, .. } if value == root) =>
@@ -349,6 +378,7 @@ impl View for Buffer<'_> {
     fn table_chunk(&self, id: u64, number: u64) -> Option<&[u8]> {
         match self.effects.table_chunks.get(&(id, number)) {
             Some(chunk) => chunk.as_deref(),
+            None if self.effects.is_flushed => None,
             None => self.environment.view.table_chunk(id, number),
         }
     }

@@ -53,6 +53,11 @@ impl Usage {
         *held = *held + size - freed;
     }
 
+    /// Records that all writes so far were discarded.
+    pub(super) fn release_all(&mut self) {
+        (self.held, self.held_chunks) = (0, 0);
+    }
+
     /// Counts a command with writes. Returns whether the transaction so far needs free space.
     pub(super) fn add_growth(&mut self, command: &Invocation<'_>, done: &Done<'_>) -> bool {
         if command.may_add(done) {

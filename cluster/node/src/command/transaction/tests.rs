@@ -39,6 +39,7 @@ fn evaluate(lines: &[impl AsRef<str>], destination: Destination) -> (Reply, Effe
         |line: &str| OwnedInvocation::of(&Vec::from_iter(line.split(' ').map(str::as_bytes)));
     let statements = lines.iter().map(|line| Statement::Command(parse(line.as_ref())));
     Transaction::of(statements.collect()).evaluate(&Environment {
+        stored_keys: None,
         view: &Uniform(vec![b'v'; VALUE_SIZE_MAX]),
         destination,
         is_in_shard: &|_| true,

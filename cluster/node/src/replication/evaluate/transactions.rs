@@ -3,20 +3,20 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use evenkeel_core::placement::slots;
+use evenkeel_core::placement::slots::{self, SLOT_COUNT};
 use evenkeel_core::planted::PlantedBug;
 use evenkeel_wire::reply::Reply;
 use smallvec::SmallVec;
 
 use super::Draft;
 use crate::command::Statement;
-use crate::command::transaction::{Destination, Environment, Transaction};
+use crate::command::transaction::{Destination, Environment, StoredKeys, Transaction};
 use crate::diagnostics::observe::digest;
 use crate::encoding::bounds::has_key;
 use crate::encoding::refusal::Limit;
 use crate::evaluation::REPLY_SIZE_MAX;
 use crate::replication::group::Group;
-use crate::state_machine::{GroupView, Missing};
+use crate::state_machine::{GroupView, Missing, ShardKeys};
 
 /// Maximum size of the values that one transaction reads from disk. They stay in memory until it
 /// finishes, regardless of the memory budget.
@@ -43,17 +43,22 @@ impl Draft<'_> {
             Some(bounds) => has_key(if only_reads { &bounds.held } else { &bounds.writable }, key),
             None => self.slots.contains(&slots::slot(key)),
         };
+        let time_ms = || view.scan_time_ms(&(0..SLOT_COUNT));
+        let keys = ShardKeys::new(self.store, Some(group.proposals.overlay()), &time_ms);
+        let has_all_keys = self.bounds.is_none() && self.slots == (0..SLOT_COUNT) && !only_reads;
         let environment = Environment {
             view: &mapping.view(view),
             destination: Destination::Log,
             is_in_shard: &is_in_shard,
             is_unread: &|key| view.was_just_missed(key),
+            stored_keys: has_all_keys.then_some(&keys as &dyn StoredKeys),
             subscriptions: self.feed.broker(),
             wants_changes: self.feed.is_wanted(),
             now_ms: mapping.wall_ms(),
             time_us: &|| self.script_clock.next_us(mapping.wall_ms()),
         };
         let (mut reply, effects) = transaction.evaluate(&environment);
+        keys.check()?;
         if !effects.missing.is_empty() && !PlantedBug::ColdValueTreatedAsAbsent.is_planted() {
             return self.fetch_or_refuse(effects.missing);
         }

@@ -95,6 +95,9 @@ impl Group {
         leases.end(evaluated.targets.iter().map(|key| &key[..]));
         match task {
             Task::FlushDb { .. } => leases.end_in(0..SLOT_COUNT),
+            Task::Transaction(transaction) if transaction.has_flush() => {
+                leases.end_in(0..SLOT_COUNT)
+            }
             Task::InRange(task) if matches!(**task, RangeTask::Flush(_)) => {
                 leases.end_in(0..SLOT_COUNT);
             }

@@ -13,7 +13,7 @@ use self::Need::{
 use super::super::NamedWorkload::{
     Bank, CachedBank, Capacity, Commands, DurableLeases, Eviction, Gossip, Leases, MergingTypes,
     MultiMaster, MultiMasterCommands, PaxosCommands, PaxosKeyspaces, PrimaryReplica,
-    PrimaryReplicaCommands, PubSub, Queues, Raft, Rebalancer, RedisPort, Splits, Tracking,
+    PrimaryReplicaCommands, PubSub, Queues, Raft, Rebalancer, RedisPort, Refills, Splits, Tracking,
     TypedClients, Zones,
 };
 use super::super::families::Family;
@@ -94,6 +94,7 @@ const SUBJECTS: &[Subject] = &[
     durable(3, "tracking/ consensus/", &[Workload(Tracking), Shards]),
     durable(5, "leases/", &[Workload(Leases), Workload(DurableLeases), Shards]),
     durable(5, "eviction/", &[Workload(Eviction)]),
+    durable(5, "consensus/ storage/", &[Workload(Refills), Sometimes(2, &Workload(Commands))]),
     durable(3, "rebalancer/", &[Workload(PaxosKeyspaces), Shards]),
     cached(3, "primary-replica/ rebalancer/", &[Workload(PrimaryReplica), TYPED, REDIRECT]),
     cached(
@@ -107,6 +108,7 @@ const SUBJECTS: &[Subject] = &[
          primary-replica/marked- primary-replica/locked- primary-replica/receipt-",
         &[Workload(CachedBank)],
     ),
+    cached(5, "primary-replica/", &[Workload(Refills)]),
     cached(4, "leases/", &[Workload(Leases)]),
     cached(3, "tracking/", &[Workload(Tracking), Workload(PrimaryReplica)]),
     multi_master("multi-master/ rebalancer/", &[Workload(MultiMaster), TYPED]),
