@@ -280,6 +280,7 @@ async fn run_phases(world: &Rc<World>) {
     named::start::<keyspaces::eviction::Client>(world);
     named::start::<keyspaces::merging_types::Client>(world);
     named::start::<keyspaces::refills::Client>(world);
+    named::start::<keyspaces::transfers::Client>(world);
     preparation::start(world);
     injector::start(world);
     simulated::sleep_true(world.plan.duration).await;

@@ -334,13 +334,13 @@ def check_skips(fixture, source):
     source("RPUSH", "list", *range(LARGE_LEN), bytes(2 * MIB))
     expected = {
         "the key is longer than 4 KiB": ["k" * 4096],
-        "the string is larger than 8 MiB": ["string"],
         "an element is larger than 1 MiB": ["list"],
     }
     for origin in (url(source), fixture.save(source)):
-        skips = fixture.expect(origin, imported=1, skipped=len(expected))["skips"]
+        skips = fixture.expect(origin, imported=2, skipped=len(expected))["skips"]
         assert {it["reason"]: it["keys"] for it in skips} == expected, skips
-        assert fixture.target.keys() == {b"valid"}
+        assert fixture.target.keys() == {b"valid", b"string"}
+        assert fixture.target("GET", "string") == source("GET", "string")
         fixture.clear()
 
 

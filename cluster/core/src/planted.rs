@@ -227,6 +227,8 @@ planted_bugs! {
     FlushMissesUnapplied => "node/flush-misses-unapplied",
     /// A primary sends the writes of a transaction without its flush.
     FlushNotReplicated => "node/flush-not-replicated",
+    /// `DUMP` joins the pages of a value that has changed between them.
+    DumpMixesVersions => "node/dump-mixes-versions",
 }
 
 static PLANTED: [AtomicBool; PlantedBug::ALL.len()] = [const { AtomicBool::new(false) }; _];

@@ -28,11 +28,12 @@ use evenkeel_node::api::PipelineOrder;
 use evenkeel_runtime::net::{TcpReader, TcpStream, TcpWriter};
 use evenkeel_runtime::{clock, either, sleep, timeout, yield_now};
 use evenkeel_wire::reply::Reply;
-use evenkeel_wire::resp::{Parse, Parser, ProtocolError};
+use evenkeel_wire::resp::{self, Parse, Parser, ProtocolError};
 
 use crate::clients::{Client, CloseReason};
 use crate::commands::registry::Registry;
 use crate::commands::scripts;
+use crate::limits::Limits;
 use crate::limits::{
     PREFETCH_COUNT_MAX, READ_SIZE_MAX, READ_SIZE_MIN, RETAINED_BUFFER_SIZE, TIME_SLICE_US,
     WRITE_SIZE_MAX,
@@ -47,6 +48,7 @@ use crate::stopwatch::Stopwatch;
 
 mod admission;
 mod linger;
+mod payload;
 mod push;
 mod start;
 
@@ -86,6 +88,7 @@ struct Connection<S> {
     counted_output: Contribution,
     counted_query: Contribution,
     counted_queued: Contribution,
+    counted_payload: Contribution,
 }
 
 /// The state owned by the read half.
@@ -99,6 +102,8 @@ struct ReadState {
     started: usize,
     /// The next command has waited for its memory.
     is_admitted: bool,
+    /// The parser's limits for the next command, if `receive_payload` has read it.
+    payload_limits: Option<resp::Limits>,
 }
 
 /// The reason why the read half stopped starting commands.
@@ -114,6 +119,8 @@ enum Stop {
     Blocked,
     /// The next command needs this many bytes, which other clients hold.
     NeedsMemory(usize),
+    /// The next command is a `RESTORE` with a payload of this many bytes.
+    NeedsPayload(usize),
     /// The time slice is used up.
     NeedsYield,
     /// No further commands follow, because of `QUIT` or a protocol error.
@@ -143,6 +150,7 @@ pub(crate) async fn serve<S: Service>(
         counted_output: Contribution::default(),
         counted_query: Contribution::default(),
         counted_queued: Contribution::default(),
+        counted_payload: Contribution::default(),
     };
     let all_sent = {
         let mut read_half = pin!(connection.read_loop(&mut reader));
@@ -240,11 +248,7 @@ impl<S: Service> Connection<S> {
 
     /// Reads and starts commands until the input or the session ends.
     async fn read_loop(&self, reader: &mut TcpReader) {
-        let mut input = ReadState::default();
-        input.session.order = self.order.clone();
-        input
-            .session
-            .start_in(self.shared.initial_keyspace.borrow().clone(), &*self.shared.service);
+        let mut input = self.first_read_state();
         let mut read_size = READ_SIZE_MIN;
         let mut input_entry = None;
         loop {
@@ -279,6 +283,13 @@ impl<S: Service> Connection<S> {
                     self.busy_since_us.set(None); // A yield now would forfeit the admission.
                     continue;
                 }
+                Stop::NeedsPayload(size) => {
+                    input_entry = None;
+                    if !Box::pin(self.receive_payload(reader, &mut input, size)).await {
+                        return;
+                    }
+                    continue;
+                }
                 Stop::NeedsYield => {
                     yield_now().await;
                     // The write half can cause a re-poll within the same time slice. Wait until the
@@ -307,6 +318,14 @@ impl<S: Service> Connection<S> {
             }
             self.join_prefetch_batch(&input).await;
         }
+    }
+
+    fn first_read_state(&self) -> ReadState {
+        let (mut input, keyspace) =
+            (ReadState::default(), self.shared.initial_keyspace.borrow().clone());
+        input.session.order = self.order.clone();
+        input.session.start_in(keyspace, &*self.shared.service);
+        input
     }
 
     /// Reads ahead up to a limit, so that the commands in flight learn of a disconnect. Never returns.
@@ -372,7 +391,8 @@ impl<S: Service> Connection<S> {
         let busy_since_us = self.busy_since_us.get().unwrap_or(now_us);
         self.busy_since_us.set(Some(busy_since_us));
         let mut limits = self.shared.limits_of(&self.client);
-        let mut is_admitted = std::mem::take(&mut input.is_admitted);
+        let mut is_admitted =
+            std::mem::take(&mut input.is_admitted) || input.payload_limits.is_some();
         let mut taken = 0;
         let stop = loop {
             if !self.can_start(&limits) {
@@ -392,7 +412,8 @@ impl<S: Service> Connection<S> {
                 prefetch_pipeline(&*self.shared.service, keyspace, &input.query[taken..]);
             }
             input.started += 1;
-            match input.parser.parse(&input.query[taken..], &limits.parser_limits()) {
+            let parser_limits = input.payload_limits.unwrap_or_else(|| limits.parser_limits());
+            match input.parser.parse(&input.query[taken..], &parser_limits) {
                 Parse::Incomplete => break Stop::NeedsInput,
                 Parse::Nothing { consumed } => taken += consumed,
                 Parse::Command { arguments, consumed } => {
@@ -407,6 +428,9 @@ impl<S: Service> Connection<S> {
                         break Stop::NeedsDrain;
                     }
                     taken += consumed;
+                    if input.payload_limits.take().is_some() {
+                        self.counted_payload.update(0, &self.shared.metrics.pending_bytes);
+                    }
                     if session.closing {
                         break Stop::Ended;
                     }
@@ -418,20 +442,35 @@ impl<S: Service> Connection<S> {
                         limits = self.shared.limits_of(&self.client);
                     }
                 }
-                Parse::Error(error) => {
-                    if error == ProtocolError::Http {
-                        self.warn_of_http();
-                    }
-                    self.shared.metrics.protocol_errors.add(1);
-                    self.close_with_error(&error.to_string());
-                    break Stop::Ended;
-                }
+                Parse::Error(error) => break self.stop_at_error(&error, input, taken, &limits),
             }
         };
         self.end_batch(&mut input.stopwatch, input.session.keyspace, clock::monotonic_us());
         self.pause_or_end_batch(input, stop);
         self.consume(&mut input.query, taken);
         stop
+    }
+
+    /// Closes the connection after an error in the command at `offset`, unless that has a payload which may follow.
+    #[cold]
+    fn stop_at_error(
+        &self,
+        error: &ProtocolError,
+        input: &ReadState,
+        offset: usize,
+        limits: &Limits,
+    ) -> Stop {
+        if *error == ProtocolError::Http {
+            self.warn_of_http();
+        }
+        let text = match self.payload_size(error, &input.query[offset..], limits) {
+            Ok(size) if input.payload_limits.is_none() => return Stop::NeedsPayload(size),
+            Ok(_) => error.to_string(),
+            Err(text) => text,
+        };
+        self.shared.metrics.protocol_errors.add(1);
+        self.close_with_error(&text);
+        Stop::Ended
     }
 
     /// Commands that run one at a time still share their prefetch and their write to the socket.
@@ -590,6 +629,7 @@ impl<S> Connection<S> {
     fn release_input(&self) {
         self.counted_query.update(0, &self.shared.metrics.query_bytes);
         self.counted_queued.update(0, &self.shared.metrics.query_bytes);
+        self.counted_payload.update(0, &self.shared.metrics.pending_bytes);
     }
 }
 

@@ -63,6 +63,8 @@ pub(crate) const STOP_SILENCE_BUSY: Duration = Duration::from_secs(2);
 /// The smallest `output_size_max` that never disconnects a client that reads its replies, in bytes.
 /// See `Limits::set_output_max`.
 pub const OUTPUT_SIZE_MIN: usize = 32 * 1024 * 1024;
+/// No larger payload would be decoded.
+const PAYLOAD_SIZE_MAX: usize = 256 * 1024 * 1024;
 /// The default of `Limits::total_max`, in bytes.
 pub const TOTAL_SIZE_DEFAULT: usize = 256 * 1024 * 1024;
 /// The smallest `Limits::total_max` that holds the largest command and the largest reply, in bytes.
@@ -188,6 +190,11 @@ impl Limits {
     /// because it could disconnect even a client that reads promptly.
     pub(crate) fn reply_size_max(&self) -> usize {
         self.output_size_max / 2
+    }
+
+    /// Returns the maximum size of the payload of a `RESTORE`, in bytes. Two of them fit beside each other.
+    pub(crate) fn payload_size_max(&self) -> usize {
+        (self.replies_total_max() / 2).min(PAYLOAD_SIZE_MAX)
     }
 
     /// Returns the limits for a client that has to log in first.

@@ -22,6 +22,19 @@ pub fn read_dump(mut input: impl Read, key: Key, visitor: &mut impl Visitor) -> 
     read(&mut reader, key).map_err(|cause| reader.into_error(cause))
 }
 
+/// Like `read_dump`, but skips a string value over `value_bytes_max`, and fails if the compressed parts expand to far
+/// more than the elements in them.
+#[doc(hidden)]
+pub fn read_bounded_dump(
+    mut payload: &[u8],
+    value_bytes_max: u64,
+    visitor: &mut impl Visitor,
+) -> Result<(), Error> {
+    let mut reader = Reader::new(Input::new(&mut payload, BUFFER_BYTES), visitor);
+    reader.bound(value_bytes_max);
+    read(&mut reader, Key::new(0, Vec::new(), None)).map_err(|cause| reader.into_error(cause))
+}
+
 fn read(reader: &mut Reader<'_>, key: Key) -> Result<()> {
     reader.set_key_for_errors(&key.name);
     let code = match read_type(reader) {

@@ -79,7 +79,7 @@ pub enum Skip {
     Module(String),
     /// The reader does not decode this RDB value type.
     UnknownType(u8),
-    /// A string or a stream entry is over [`STRING_BYTES_MAX`](crate::STRING_BYTES_MAX).
+    /// An element is over [`STRING_BYTES_MAX`](crate::STRING_BYTES_MAX), or a string value over 512 MiB.
     TooLarge {
         /// Its size in bytes.
         size: u64,
@@ -174,5 +174,21 @@ impl StreamId {
 impl fmt::Display for StreamId {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(formatter, "{}-{}", self.ms, self.sequence)
+    }
+}
+
+impl Element {
+    /// Returns the bytes of the element's strings.
+    #[doc(hidden)]
+    pub fn size(&self) -> usize {
+        match self {
+            Element::Bytes(name)
+            | Element::Scored { member: name, .. }
+            | Element::Group { name, .. }
+            | Element::Consumer { name, .. } => name.len(),
+            Element::Field { name, value, .. } => name.len() + value.len(),
+            Element::Entry { fields, .. } => fields.iter().map(Vec::len).sum(),
+            Element::StreamState { .. } | Element::Pending { .. } => 0,
+        }
     }
 }

@@ -4,7 +4,8 @@
 //! each value to a [`Visitor`] one element at a time.
 //!
 //! The input is untrusted. No length field decides the size of a large allocation, and a string
-//! over [`STRING_BYTES_MAX`] is passed over. The reader holds one element or packed node at a time,
+//! over [`STRING_BYTES_MAX`], or over 512 MiB if it is a key's whole value, is passed over.
+//! The reader holds one element or packed node at a time,
 //! and the pending list of one consumer group.
 //!
 //! ```
@@ -40,6 +41,8 @@ mod value;
 #[doc(hidden)]
 mod writer;
 
+#[doc(hidden)]
+pub use dump::read_bounded_dump;
 pub use dump::read_dump;
 pub use error::Error;
 pub use event::{Element, Event, Key, Kind, Skip, StreamId, Visitor};
@@ -47,6 +50,6 @@ pub use file::read_file;
 #[doc(hidden)]
 pub use writer::{DumpWriter, has_valid_footer};
 
-/// The size of the largest string that is read, before and after decompression. A packed node, such
-/// as a listpack, counts as one string.
+/// The size of the largest element or name that is read, before and after decompression. A packed node, such
+/// as a listpack, counts as one element.
 pub const STRING_BYTES_MAX: u64 = 64 << 20;

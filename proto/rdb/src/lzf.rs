@@ -1,4 +1,4 @@
-//! LZF decompression. The `lzf` crate is deprecated and allocates the claimed size in advance.
+//! LZF decompression, and compression of zeros. The `lzf` crate is deprecated and allocates the claimed size in advance.
 //!
 //! | Bits | Meaning |
 //! | --- | --- |
@@ -9,6 +9,9 @@
 use crate::cursor::Cursor;
 use crate::error::{Result, check};
 use crate::input::RESERVED_BYTES_MAX;
+
+const LITERAL_LEN_MAX: usize = 32;
+const COPY_LEN_MAX: usize = 264;
 
 pub(crate) fn decompress(compressed: &[u8], size: usize) -> Result<Vec<u8>> {
     let mut cursor = Cursor(compressed);
@@ -34,4 +37,21 @@ pub(crate) fn decompress(compressed: &[u8], size: usize) -> Result<Vec<u8>> {
     }
     check(cursor.0.is_empty() && output.len() == size, "an LZF string has the wrong size")?;
     Ok(output)
+}
+
+/// Appends `bytes` with their long runs of zeros compressed. Such outputs can be concatenated.
+pub(crate) fn compress_zeros(mut bytes: &[u8], target: &mut Vec<u8>) {
+    const ZEROS: [u8; COPY_LEN_MAX] = [0; COPY_LEN_MAX];
+    while !bytes.is_empty() {
+        let (literal, rest) = bytes.split_at(LITERAL_LEN_MAX.min(bytes.len()));
+        target.push(literal.len() as u8 - 1);
+        target.extend_from_slice(literal);
+        bytes = rest;
+        while literal.ends_with(&[0])
+            && let Some(rest) = bytes.strip_prefix(&ZEROS)
+        {
+            target.extend([0xe0, 0xff, 0]);
+            bytes = rest;
+        }
+    }
 }

@@ -12,9 +12,17 @@
 //! | `0xc3` | an LZF string: compressed size, size, data |
 
 use crate::cursor::big_endian;
-use crate::error::{Cause, Result, SHOWN_KEY_BYTES_MAX};
+use crate::error::{Cause, Result, SHOWN_KEY_BYTES_MAX, check};
 use crate::input::Input;
 use crate::{Element, Error, Event, Key, Kind, STRING_BYTES_MAX, Skip, Visitor, lzf};
+
+/// The size of the largest string value in Redis.
+const VALUE_BYTES_MAX: u64 = 512 << 20;
+/// After `bound`, this much may be decompressed without any element, such as the deleted entries of a stream.
+const ALLOWANCE_BYTES: u64 = 16 << 20;
+/// Each element adds this many times its size and `ELEMENT_BYTES` to that.
+const ALLOWANCE_FACTOR: u64 = 4;
+const ELEMENT_BYTES: u64 = 16;
 
 pub(crate) struct Reader<'a> {
     pub(crate) input: Input<'a>,
@@ -22,6 +30,9 @@ pub(crate) struct Reader<'a> {
     /// The start of the current key's name, for error messages.
     key: Option<Vec<u8>>,
     skip: Option<Skip>,
+    value_bytes_max: u64,
+    /// The bytes that may still be decompressed.
+    allowance: u64,
 }
 
 enum StringHeader {
@@ -32,7 +43,18 @@ enum StringHeader {
 
 impl<'a> Reader<'a> {
     pub(crate) fn new(input: Input<'a>, visitor: &'a mut dyn Visitor) -> Self {
-        Self { input, visitor, key: None, skip: None }
+        Self {
+            input,
+            visitor,
+            key: None,
+            skip: None,
+            value_bytes_max: VALUE_BYTES_MAX,
+            allowance: u64::MAX,
+        }
+    }
+
+    pub(crate) fn bound(&mut self, value_bytes_max: u64) {
+        (self.value_bytes_max, self.allowance) = (value_bytes_max, ALLOWANCE_BYTES);
     }
 
     pub(crate) fn into_error(self, cause: Cause) -> Error {
@@ -48,6 +70,8 @@ impl<'a> Reader<'a> {
     }
 
     pub(crate) fn emit(&mut self, element: Element) -> Result<()> {
+        let earned = ALLOWANCE_FACTOR * (element.size() as u64 + ELEMENT_BYTES);
+        self.allowance = self.allowance.saturating_add(earned);
         if self.is_skipping() { Ok(()) } else { self.visit(Event::Element(element)) }
     }
 
@@ -82,15 +106,27 @@ impl<'a> Reader<'a> {
     }
 
     pub(crate) fn string(&mut self) -> Result<Vec<u8>> {
+        self.string_up_to(STRING_BYTES_MAX)
+    }
+
+    /// Reads a string that is the whole value of its key.
+    pub(crate) fn value(&mut self) -> Result<Vec<u8>> {
+        self.allowance = self.allowance.max(self.value_bytes_max);
+        self.string_up_to(self.value_bytes_max)
+    }
+
+    fn string_up_to(&mut self, size_max: u64) -> Result<Vec<u8>> {
         if self.is_skipping() {
             return self.skip_string().map(|()| Vec::new());
         }
         let (stored, size) = match self.string_header()? {
             StringHeader::Integer(value) => return Ok(value.to_string().into_bytes()),
-            StringHeader::Plain { size } if size <= STRING_BYTES_MAX => {
+            StringHeader::Plain { size } if size <= size_max => {
                 return self.input.bytes(size);
             }
-            StringHeader::Compressed { stored, size } if stored.max(size) <= STRING_BYTES_MAX => {
+            StringHeader::Compressed { stored, size } if stored.max(size) <= size_max => {
+                check(size <= self.allowance, "it expands to far more than its elements")?;
+                self.allowance -= size;
                 return lzf::decompress(&self.input.bytes(stored)?, size as usize);
             }
             StringHeader::Plain { size } => (size, size),

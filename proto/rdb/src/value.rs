@@ -8,7 +8,7 @@ use crate::{Element, Kind, Skip, module, stream};
 
 pub(crate) fn read(reader: &mut Reader<'_>, encoding: Encoding) -> Result<()> {
     match encoding {
-        Encoding::String => read_string(reader),
+        Encoding::String => reader.value().and_then(|bytes| reader.emit(Element::Bytes(bytes))),
         Encoding::Strings(_) => reader.repeat(read_string),
         Encoding::SortedSet { has_text_scores } => {
             reader.repeat(|reader| read_scored(reader, has_text_scores))

@@ -3,7 +3,7 @@
 
 use crate::header::VALKEY_VERSION;
 use crate::input::{CRC, FOOTER_BYTES};
-use crate::{Kind, StreamId};
+use crate::{Kind, StreamId, lzf};
 
 const PLAIN_VERSION: u16 = 9;
 /// A node of a stream has at most this many entries, as in Redis.
@@ -72,7 +72,15 @@ impl DumpWriter {
 
     /// Appends the nodes of a stream. Each field of an entry is followed by its value.
     pub fn entries<B: AsRef<[u8]> + PartialEq>(&mut self, all: &[(StreamId, Vec<B>)]) -> &mut Self {
-        self.count(all.len().div_ceil(NODE_LEN_MAX));
+        self.count(DumpWriter::node_count(all.len())).nodes(all)
+    }
+
+    pub fn node_count(entry_count: usize) -> usize {
+        entry_count.div_ceil(NODE_LEN_MAX)
+    }
+
+    /// Like `entries`, without the number of nodes.
+    pub fn nodes<B: AsRef<[u8]> + PartialEq>(&mut self, all: &[(StreamId, Vec<B>)]) -> &mut Self {
         for entries in all.chunks(NODE_LEN_MAX) {
             let (base, names, mut node) =
                 (entries[0].0, entries[0].1.iter().step_by(2), Listpack::default());
@@ -100,6 +108,45 @@ impl DumpWriter {
             self.raw(&node.count.to_le_bytes()).raw(&node.items).raw(&[0xff]);
         }
         self
+    }
+
+    /// Appends a part of a string, for `join`.
+    pub fn compressed(&mut self, bytes: &[u8]) -> &mut Self {
+        lzf::compress_zeros(bytes, &mut self.bytes);
+        self
+    }
+
+    /// Returns a piece of a value for `join`: the type, what was written, and the version.
+    pub fn into_piece(mut self) -> Vec<u8> {
+        self.bytes.extend(self.version.to_le_bytes());
+        self.bytes
+    }
+
+    pub fn is_of_stream(piece: &[u8]) -> bool {
+        [false, true]
+            .into_iter()
+            .any(|it| piece.starts_with(&DumpWriter::new(Kind::Stream, it).bytes))
+    }
+
+    /// Returns the payload of a value whose pieces lack the leading count: that of its elements, nodes or bytes.
+    /// Returns `None` if a piece is malformed.
+    pub fn join<B: AsRef<[u8]>>(count: u64, pieces: &[B]) -> Option<Vec<u8>> {
+        let (mut bodies, mut version) = (Vec::new(), 0);
+        for piece in pieces {
+            let (body, own_version) = piece.as_ref().get(1..)?.split_last_chunk()?;
+            version = version.max(u16::from_le_bytes(*own_version));
+            bodies.push(body);
+        }
+        let (code, size) =
+            (*pieces.first()?.as_ref().first()?, bodies.iter().map(|it| it.len()).sum());
+        let mut writer = DumpWriter { bytes: Vec::with_capacity(size + 64), version };
+        writer.raw(&[code]);
+        if code == 0 {
+            writer.raw(&[0xc3]).count(size);
+        }
+        writer.number(count);
+        bodies.into_iter().for_each(|body| _ = writer.raw(body));
+        Some(writer.finish())
     }
 
     pub fn finish(mut self) -> Vec<u8> {

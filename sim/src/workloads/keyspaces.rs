@@ -39,6 +39,7 @@ pub(crate) mod refills;
 pub(crate) mod regions;
 mod session;
 pub(crate) mod splits;
+pub(crate) mod transfers;
 pub(crate) mod warm_restart;
 pub(crate) mod zones;
 

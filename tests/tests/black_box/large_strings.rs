@@ -26,7 +26,8 @@ fn each_mode_has_its_size_limit() {
         assert_eq!(written.header("etag"), read.header("etag"), "{keyspace}");
         assert_eq!([written.status / 100, put(max + 1).status], [2, 413], "{keyspace}");
         check(client, &format!("SELECT {keyspace}"), "OK");
-        check(client, "APPEND k x", &format!("at most {max}"));
+        let grown_max = if keyspace == "ranges" { max } else { 512 << 20 };
+        check(client, &format!("SETRANGE k {grown_max} x"), &format!("at most {grown_max}"));
         assert!(client.ask("GETEX k EX 900") == Reply::Bulk(value[..max].to_vec()), "{keyspace}");
         assert!(request(node.http_port, "GET", &path, &[], b"").unwrap().body == value[..max]);
     }

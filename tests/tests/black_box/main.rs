@@ -46,6 +46,7 @@ mod key_ranges;
 mod keyspaces;
 mod large_scripts;
 mod large_strings;
+mod large_values;
 mod late_replies;
 mod leases;
 mod lifecycle;

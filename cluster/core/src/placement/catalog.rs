@@ -122,6 +122,9 @@ pub const VERSION_MERGING_TYPES: u32 = 5;
 /// `DBSIZE` and `KEYS` within a transaction.
 #[doc(hidden)]
 pub const VERSION_VALKEY_9: u32 = 5;
+/// The first cluster version that has sparse strings, and dumps and restores a large value in parts.
+#[doc(hidden)]
+pub const VERSION_LARGE_VALUES: u32 = 5;
 /// The highest cluster version that this release supports.
 pub const VERSION_SUPPORTED: u32 = 5;
 

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use evenkeel_node::api::{Execution, PendingReply};
-use evenkeel_node::command::{AllKeys, BlockingPop, Invocation, OwnedInvocation};
+use evenkeel_node::command::{AllKeys, BlockingPop, Invocation, OwnedInvocation, STRING_SIZE_MAX};
 use evenkeel_wire::arguments::Arguments;
 use evenkeel_wire::reply::Protocol;
 use futures_util::FutureExt;
@@ -44,6 +44,7 @@ pub(crate) fn start<S: Service>(
             && command.is_write()
             && command.over_all_keys().is_none()
             && !command.is_on_leases()
+            && command.payload().is_none_or(|payload| payload.len() <= STRING_SIZE_MAX)
     {
         let mut exec = Exec::default();
         exec.add_data(ctx, command.into_owned());
@@ -59,6 +60,9 @@ pub(crate) fn start<S: Service>(
         Execution::Done(reply) if adapts => row.reply_for_resp3(reply).into(),
         Execution::Done(reply) => reply.into(),
         Execution::Pending(mut reply) => {
+            // The later commands of a local keyspace would not wait for its further requests.
+            ctx.session.is_barrier_pending |= command.is_transfer()
+                && service.node().is_some_and(|node| !node.orders_scripts(keyspace));
             if adapts {
                 reply = Box::pin(reply.map(|reply| row.reply_for_resp3(reply)));
             }

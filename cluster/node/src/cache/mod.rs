@@ -469,6 +469,7 @@ impl LocalCache {
         let chunking = Chunking {
             collections: tables,
             strings: tables,
+            sparse_strings: self.context.supports(Feature::LargeValues),
             compact: self.context.supports(Feature::CompactCollections),
             tables,
             ..Chunking::default()

@@ -10,6 +10,7 @@
 //! | Whether a consumer group has an entry to deliver | `\0xprobe`, the key, the group |
 //! | The number of such entries, from cluster version 4 | `\0xbacklog`, the key, the group |
 //! | The combination of strings, from cluster version 5 | `\0fold`, the operator, the keys |
+//! | The steps of a large `DUMP` or `RESTORE`, from cluster version 5 | `\0dumppage`, `\0dumpcopy` or `\0restorefrom`; see `transfer` |
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,9 +24,10 @@ use prost::Message as _;
 use super::handlers::collections::row;
 use super::handlers::fold::FOLD;
 use super::handlers::streams;
+use super::handlers::transfer::{DUMP_COPY, DUMP_PAGE, RESTORE_FROM};
 use super::registry::{self, DataCommand};
 use super::script::{Listing, Rights, Script, Source};
-use super::{OwnedInvocation, Statement};
+use super::{Invocation, OwnedInvocation, Statement};
 use crate::types::collection::Kind::Stream;
 
 const SCRIPT: &str = "\0script";
@@ -82,6 +84,26 @@ pub(crate) fn fold_query(operator: &str, keys: &[&[u8]]) -> OwnedInvocation {
     query(&FOLD, &[&[operator.as_bytes()], keys].concat())
 }
 
+pub(crate) fn dump_page(key: &[u8], position: u64, count: u64) -> OwnedInvocation {
+    query(&DUMP_PAGE, &[key, position.to_string().as_bytes(), count.to_string().as_bytes()])
+}
+
+pub(crate) fn dump_copy(key: &[u8], transfer_key: &[u8]) -> OwnedInvocation {
+    query(&DUMP_COPY, &[key, transfer_key])
+}
+
+/// Returns a `RESTORE` with a transfer key and a stage instead of its payload.
+pub(crate) fn restore_from(
+    restore: &Invocation<'_>,
+    transfer_key: &[u8],
+    stage: &[u8],
+) -> OwnedInvocation {
+    let (before, after) =
+        (restore.arguments.iter().skip(1).take(2), restore.arguments.iter().skip(4));
+    let inputs = [transfer_key].into_iter().chain(before).chain([stage]).chain(after);
+    query(&RESTORE_FROM, &Vec::from_iter(inputs))
+}
+
 fn query(row: &'static DataCommand, inputs: &[&[u8]]) -> OwnedInvocation {
     let command = OwnedCommand::of(&[&[row.spec().name.as_bytes()], inputs].concat());
     OwnedInvocation::new(Some(row), command.arguments).expect("the key is that of a valid command")
@@ -92,7 +114,11 @@ pub(crate) fn decode_command(arguments: Vec<Bytes>) -> Result<OwnedInvocation, R
         |row: &&DataCommand| arguments.first().is_some_and(|name| name == row.spec().name);
     let row = registry::find_for(List::of(&arguments));
     OwnedInvocation::new(
-        row.or_else(|| [&LAST_ID, &DELIVERY, &BACKLOG, &FOLD].into_iter().find(is_named)),
+        row.or_else(|| {
+            [&LAST_ID, &DELIVERY, &BACKLOG, &FOLD, &DUMP_PAGE, &DUMP_COPY, &RESTORE_FROM]
+                .into_iter()
+                .find(is_named)
+        }),
         arguments,
     )
 }

@@ -17,7 +17,7 @@ use evenkeel_wire::table::{FLAG_DENYOOM, FLAG_WRITE};
 use super::AllKeys;
 use super::properties::{
     COMPARES, CONSUMES, HAS_PATTERNS, NAMES_DATABASE, NO_TOUCH, ONLY_READS, PLAIN_GET, PLAIN_SET,
-    PROCESSES_STRINGS, Properties, RETURNS_STRINGS, TIMED_IN_BATCHES, TOUCHES,
+    PROCESSES_STRINGS, Properties, RETURNS_STRINGS, TIMED_IN_BATCHES, TOUCHES, TRANSFERS,
 };
 use super::registry::{self, Action, DataCommand};
 use super::scatter::Merge;
@@ -118,6 +118,18 @@ impl<'a> Invocation<'a> {
     #[inline]
     pub fn database(&self) -> Option<i64> {
         self.has(NAMES_DATABASE).then(|| options::copy(self.arguments.skip(1)).ok()?.1)?
+    }
+
+    /// Returns whether this is `DUMP` or `RESTORE`.
+    #[inline]
+    pub fn is_transfer(&self) -> bool {
+        self.has(TRANSFERS)
+    }
+
+    /// Returns the payload of a `RESTORE`.
+    #[inline]
+    pub fn payload(&self) -> Option<&'a [u8]> {
+        self.is_transfer().then(|| self.arguments.get(3))?
     }
 
     /// Such a command must run in a script.

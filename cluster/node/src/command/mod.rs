@@ -18,7 +18,7 @@ pub use self::compat::{
 };
 pub use self::handlers::all_keys::AllKeys;
 pub use self::handlers::restore;
-pub(crate) use self::handlers::{leases, number};
+pub(crate) use self::handlers::{leases, number, payload, transfer};
 pub use self::invocation::{Invocation, OwnedInvocation};
 pub use self::transaction::Statement;
 pub use crate::evaluation::{Chunking, REPLY_SIZE_MAX, STRING_SIZE_MAX, Seen, View};

@@ -53,6 +53,9 @@ pub(crate) const AWAITS_FILL: Properties = 1 << 20;
 /// `SET` with `IFEQ`, whose reply tells something about the value.
 pub(crate) const COMPARES: Properties = 1 << 21;
 
+/// `DUMP` or `RESTORE`, whose value may take several requests.
+pub(crate) const TRANSFERS: Properties = 1 << 22;
+
 pub(super) fn only_if(condition: bool, properties: Properties) -> Properties {
     if condition { properties } else { 0 }
 }

@@ -1,8 +1,8 @@
 //! What a node may do only once all members understand it.
 
 use evenkeel_core::placement::catalog::{
-    VERSION_BULK_WORK, VERSION_COMPACT, VERSION_FOLDS, VERSION_ONE_FAILURE, VERSION_RUNS,
-    VERSION_SETTINGS, VERSION_WARM_RESTARTS,
+    VERSION_BULK_WORK, VERSION_COMPACT, VERSION_FOLDS, VERSION_LARGE_VALUES, VERSION_ONE_FAILURE,
+    VERSION_RUNS, VERSION_SETTINGS, VERSION_WARM_RESTARTS,
 };
 
 /// A feature that needs a cluster version.
@@ -32,6 +32,8 @@ pub(crate) enum Feature {
     GarbageCollection,
     /// A shard's part of a transaction may take several log entries.
     LargeTransactions,
+    /// A string can exceed `STRING_SIZE_MAX`, and a large value is dumped and restored in parts.
+    LargeValues,
     /// Transactions publish in the order of their commits.
     OrderedMessages,
     /// A forwarded write to a primary-replica keyspace leaves a receipt, so it can be repeated.
@@ -74,6 +76,7 @@ impl Feature {
             Feature::CacheDecisions | Feature::Receipts | Feature::ResentBatches => {
                 VERSION_ONE_FAILURE
             }
+            Feature::LargeValues => VERSION_LARGE_VALUES,
             Feature::Runs => VERSION_RUNS,
             Feature::WarmRestarts => VERSION_WARM_RESTARTS,
         }

@@ -9,8 +9,11 @@ use evenkeel_wire::reply::Reply;
 
 use crate::encoding::refusal::Limit;
 
-/// Maximum size of a string in chunks, in bytes.
+/// Maximum size of a string that a request writes whole, in bytes.
 pub const STRING_SIZE_MAX: usize = 8 * 1024 * 1024;
+
+/// Maximum size of a string that is written in parts, in bytes. As in Redis, it has 2³² bits.
+pub(crate) const SPARSE_SIZE_MAX: usize = 512 * 1024 * 1024;
 
 /// Maximum size in bytes of a reply, or of one shard's part of a reply.
 pub const REPLY_SIZE_MAX: usize = 15 * 1024 * 1024;

@@ -11,6 +11,7 @@ use evenkeel_wire::reply::Reply;
 
 use self::events::{Event, WriteEvents};
 use self::hidden_keys::is_hidden;
+pub(crate) use self::limits::SPARSE_SIZE_MAX;
 pub use self::limits::{REPLY_SIZE_MAX, STRING_SIZE_MAX};
 pub(crate) use self::limits::{VALUE_FRAMING_SIZE, reply_too_large, value_size, write_too_large};
 pub use self::view::{Chunking, Seen, View};

@@ -80,6 +80,8 @@ pub trait View {
 pub struct Chunking {
     pub(crate) collections: bool,
     pub(crate) strings: bool,
+    /// With `strings`, they can grow beyond `STRING_SIZE_MAX`.
+    pub(crate) sparse_strings: bool,
     /// A small collection is stored without trees.
     pub(crate) compact: bool,
     /// A write may leave unused chunks and stale members to the sweeper.

@@ -221,6 +221,7 @@ impl Evaluator {
         Chunking {
             collections: !is_range, // A split could separate a collection from its chunks.
             strings: self.context.chunks_strings(keyspace_of(group.number)),
+            sparse_strings: self.context.supports(Feature::LargeValues),
             compact: self.context.supports(Feature::CompactCollections),
             garbage: self.context.supports(Feature::GarbageCollection),
             ..Chunking::default()

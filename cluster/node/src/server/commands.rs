@@ -42,7 +42,11 @@ impl Node {
         } else if command.is_write() {
             self.record_memory_growth(keyspace);
         }
-        if order.has_waiters()
+        if command.is_transfer()
+            && let Some(execution) = self.start_transfer(keyspace, command, order)
+        {
+            return execution;
+        } else if order.has_waiters()
             && let Some(execution) = self.add_command_to_run(keyspace, command, order)
         {
             return execution;

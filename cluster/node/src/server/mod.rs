@@ -60,6 +60,7 @@ mod startup;
 mod status;
 mod system;
 mod transactions;
+mod transfers;
 mod wait_queues;
 mod wiring;
 
@@ -107,6 +108,8 @@ pub struct Node {
     pub(crate) primary_replica: Rc<PrimaryReplica>,
     warm_restart: Rc<WarmRestart>,
     runs: runs::Runs,
+    /// Held during a `DUMP` or `RESTORE` in parts, which bounds their memory.
+    transfer_turn: tokio::sync::Mutex<()>,
     pub(crate) multi_master: Rc<MultiMaster>,
     pub(crate) loader: Rc<Loader>,
     pub(crate) log_repair: Rc<LogRepair>,

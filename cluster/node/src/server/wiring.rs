@@ -256,6 +256,7 @@ pub(super) fn assemble(
         primary_replica,
         warm_restart,
         runs: Default::default(),
+        transfer_turn: Default::default(),
         multi_master,
         loader,
         log_repair,

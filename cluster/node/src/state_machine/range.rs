@@ -162,7 +162,7 @@ pub(crate) fn read_range(
         bytes += key.len()
             + match found {
                 _ if !has_value => 0,
-                Some((found, _)) => string_size(&found, value_type),
+                Some((found, _)) => string_size(&found, value_type).min(STRING_SIZE_MAX),
                 None => store.value_size_bound(slot, &key).unwrap_or(0) as usize,
             };
         if PAGE_SIZE_MAX < bytes && !part.items.is_empty() {

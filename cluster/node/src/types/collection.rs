@@ -45,6 +45,7 @@ pub(crate) mod large_string;
 mod leaf;
 pub(crate) mod links;
 mod pack;
+pub(crate) mod sparse_string;
 mod splice;
 mod stale_members;
 pub(crate) mod stream;

@@ -1,7 +1,7 @@
 //! Reads and writes a string, whether it is one value or in chunks.
 //!
 //! A string that is written whole stays one value if it fits, because that is the fastest to read. It moves
-//! to chunks with the first change to a part of it or, in a log, to its TTL.
+//! to chunks with the first change to a part of it or, in a log, to its TTL. Beyond `STRING_SIZE_MAX` it is sparse.
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -10,10 +10,11 @@ use evenkeel_engine::ValueType;
 use evenkeel_engine::limits::VALUE_SIZE_MAX;
 
 use super::collection::large_string::{self, LargeString};
+use super::collection::sparse_string::SparseString;
 use super::collection::{damaged, each};
 use crate::evaluation::{
-    Chunking, EvalError, Evaluation, LiveKey, REPLY_SIZE_MAX, STRING_SIZE_MAX, Seen,
-    VALUE_FRAMING_SIZE, View, rejected,
+    Chunking, EvalError, Evaluation, LiveKey, REPLY_SIZE_MAX, SPARSE_SIZE_MAX, STRING_SIZE_MAX,
+    Seen, VALUE_FRAMING_SIZE, View, rejected,
 };
 
 /// A change to a string of at most this many bytes rewrites all of it.
@@ -32,22 +33,64 @@ pub(crate) struct StringValue<'v, 'a> {
 enum Form<'v, 'a> {
     Whole(&'v [u8]),
     Chunked(Box<LargeString<'v, 'a>>),
+    Sparse(Box<SparseString<'v, 'a>>),
 }
 
 impl<'v, 'a> StringValue<'v, 'a> {
+    /// Returns a string that replaces the key's value when it is written.
+    pub(crate) fn empty(key: &'a [u8], expires_at_ms: u64) -> Self {
+        StringValue { key, exists: false, expires_at_ms, form: Form::Whole(&[]) }
+    }
+
     pub(crate) fn size(&self) -> usize {
         match &self.form {
             Form::Whole(bytes) => bytes.len(),
             Form::Chunked(string) => string.size(),
+            Form::Sparse(string) => string.size(),
         }
     }
 
-    /// Returns the bytes of the range that exist.
+    /// Like `size`, without the zeros that take no space.
+    pub(crate) fn stored_size(&self) -> Result<'a, usize> {
+        if let Form::Sparse(string) = &self.form { string.stored_size() } else { Ok(self.size()) }
+    }
+
+    /// Returns a part of a range whose set bits can be counted without reading it, and their number.
+    pub(crate) fn known_ones(
+        &self,
+        range: Range<usize>,
+    ) -> Result<'a, Option<(Range<usize>, usize)>> {
+        if let Form::Sparse(string) = &self.form { string.count_ones(range) } else { Ok(None) }
+    }
+
+    /// Returns an offset from `start` on before which no bit has this state.
+    pub(crate) fn skip_to(&self, start: usize, is_set: bool) -> Result<'a, usize> {
+        if let Form::Sparse(string) = &self.form {
+            string.find_chunk(start, is_set)
+        } else {
+            Ok(start)
+        }
+    }
+
+    /// Returns the bytes of the range that exist. Fails if they would not fit into a reply.
     pub(crate) fn read(&self, range: Range<usize>) -> Result<'a, Cow<'v, [u8]>> {
+        let size = range.end.min(self.size()).saturating_sub(range.start);
+        if REPLY_SIZE_MAX < size + VALUE_FRAMING_SIZE {
+            return Err(rejected(format!(
+                "ERR the command would read {size} bytes of a string, but a reply has at most \
+                 {REPLY_SIZE_MAX}: use GETRANGE or DUMP"
+            )));
+        }
+        self.read_any(range)
+    }
+
+    /// Like `read`, up to the limit on a command's work.
+    pub(crate) fn read_any(&self, range: Range<usize>) -> Result<'a, Cow<'v, [u8]>> {
         let range = range.start.min(self.size())..range.end.min(self.size());
         match &self.form {
             Form::Whole(bytes) => Ok(bytes[range].into()),
             Form::Chunked(string) => string.read(range).map(Cow::Owned),
+            Form::Sparse(string) => string.read(range).map(Cow::Owned),
         }
     }
 
@@ -69,6 +112,15 @@ impl<'v, 'a> StringValue<'v, 'a> {
             evaluation.check_size(size)?;
         }
         match self.form {
+            Form::Sparse(mut string) => {
+                string.write(size, patches)?;
+                string.save(evaluation, self.expires_at_ms);
+            }
+            _ if STRING_SIZE_MAX < size => {
+                let (old, mut string) = (self.all()?, SparseString::new(evaluation, self.key));
+                string.write(size, &[&[(0, &old[..])], patches].concat())?;
+                string.save(evaluation, self.expires_at_ms);
+            }
             Form::Chunked(mut string) => {
                 string.write(size, patches)?;
                 string.save(evaluation, self.expires_at_ms);
@@ -96,12 +148,7 @@ impl<'v, 'a> Evaluation<'v, 'a> {
     pub(crate) fn open_string(&mut self, key: &'a [u8]) -> Result<'a, StringValue<'v, 'a>> {
         match self.lookup_as(key, ValueType::STRING)? {
             Some(found) => self.load_string(key, &found),
-            None => Ok(StringValue {
-                key,
-                exists: false,
-                expires_at_ms: self.default_expiry(key),
-                form: Form::Whole(&[]),
-            }),
+            None => Ok(StringValue::empty(key, self.default_expiry(key))),
         }
     }
 
@@ -110,9 +157,13 @@ impl<'v, 'a> Evaluation<'v, 'a> {
         key: &'a [u8],
         found: &LiveKey<'v>,
     ) -> Result<'a, StringValue<'v, 'a>> {
-        let form = match found.value_type.has_chunks() {
-            true => Form::Chunked(Box::new(LargeString::open(self, key, found.load(key)?)?)),
-            false => Form::Whole(found.load(key)?),
+        let value = found.load(key)?;
+        let form = if !found.value_type.has_chunks() {
+            Form::Whole(value)
+        } else if large_string::is_sparse(value) {
+            Form::Sparse(Box::new(SparseString::open(self, key, value)?))
+        } else {
+            Form::Chunked(Box::new(LargeString::open(self, key, value)?))
         };
         Ok(StringValue { key, exists: true, expires_at_ms: found.expires_at_ms, form })
     }
@@ -125,17 +176,16 @@ impl<'v, 'a> Evaluation<'v, 'a> {
         })
     }
 
-    /// Reads the strings that `find` returns, and asks for all that are on disk at once. Returns `None` if
-    /// they exceed the size of a reply, because a command may repeat one large key a million times.
+    /// Reads the strings of the keys, and asks for all that are on disk at once. A key of another type counts as absent.
+    /// Returns `None` if they exceed the size of a reply, because a command may repeat one large key a million times.
     pub(crate) fn read_strings<T>(
         &mut self,
         keys: impl Iterator<Item = &'a [u8]>,
-        find: impl Fn(&mut Self, &'a [u8]) -> Result<'a, Option<LiveKey<'v>>>,
         convert: impl Fn(Option<Cow<'v, [u8]>>) -> T,
     ) -> Result<'a, Option<Vec<T>>> {
         let mut size = 0;
         let all = each(keys, |key| {
-            let found = find(self, key)?;
+            let found = self.lookup(key).filter(LiveKey::is_string);
             size += VALUE_FRAMING_SIZE
                 + found.as_ref().map_or(Ok(0), |it| self.string_size(key, it))?;
             if REPLY_SIZE_MAX < size {
@@ -168,7 +218,8 @@ impl<'v, 'a> Evaluation<'v, 'a> {
     }
 
     pub(crate) fn check_size(&self, size: usize) -> Result<'a, ()> {
-        match string_size_max(self.view.chunking().strings) {
+        let Chunking { strings, sparse_strings, .. } = self.view.chunking();
+        match if strings && sparse_strings { SPARSE_SIZE_MAX } else { string_size_max(strings) } {
             max if size <= max => Ok(()),
             max => Err(rejected(format!(
                 "ERR string exceeds maximum allowed size: it would be {size} bytes, at most {max} are allowed"
@@ -177,6 +228,9 @@ impl<'v, 'a> Evaluation<'v, 'a> {
     }
 
     fn put_chunked(&mut self, key: &'a [u8], bytes: &[u8], expires_at_ms: u64) -> Result<'a, ()> {
+        if STRING_SIZE_MAX < bytes.len() {
+            return StringValue::empty(key, expires_at_ms).write(self, &[(0, bytes)]).map(drop);
+        }
         let mut string = LargeString::new(self, key);
         string.write(bytes.len(), &[(0, bytes)]).map(|()| string.save(self, expires_at_ms))
     }
@@ -188,14 +242,18 @@ pub(crate) fn string_size_max(chunks_strings: bool) -> usize {
 }
 
 /// Reads a string outside of a command, whatever its TTL. Fails with the keys whose values are on disk, and
-/// returns `None` if it is damaged.
+/// returns `None` if it is damaged or sparse.
 pub(crate) fn read_string(
     view: &dyn View,
     key: &[u8],
 ) -> std::result::Result<Option<Vec<u8>>, Vec<Vec<u8>>> {
-    match Evaluation::new(view, 0).open_string(key).and_then(|it| it.all()) {
+    let result = Evaluation::new(view, 0).open_string(key).and_then(|string| match string.form {
+        Form::Sparse(_) => Ok(None),
+        _ => string.all().map(|bytes| Some(bytes.into_owned())),
+    });
+    match result {
         Err(EvalError::NeedValues(keys)) => Err(keys.into_iter().map(Cow::into_owned).collect()),
-        result => Ok(result.ok().map(Cow::into_owned)),
+        result => Ok(result.ok().flatten()),
     }
 }
 

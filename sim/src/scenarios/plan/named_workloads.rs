@@ -109,11 +109,13 @@ pub enum NamedWorkload {
     MergingTypes,
     /// Transactions flush, refill and list keyspaces with one shard. `Commands` then also sends those of Valkey 9.
     Refills,
+    /// Hashes are dumped and restored in parts, and sparse bitmaps are changed and copied.
+    Transfers,
 }
 
 /// Each workload in the order of the variants, with its name and the numbers of its clients in a decision
 /// log. No main client has such a number.
-const TABLE: [(NamedWorkload, &str, Range<u32>); 42] = [
+const TABLE: [(NamedWorkload, &str, Range<u32>); 43] = [
     (NamedWorkload::Commands, "commands", 1_000..1_004),
     (NamedWorkload::ManyKeys, "many-keys", 1_010..1_011),
     (NamedWorkload::PrimaryReplica, "primary-replica", 1_020..1_025),
@@ -156,6 +158,7 @@ const TABLE: [(NamedWorkload, &str, Range<u32>); 42] = [
     (NamedWorkload::WarmRestart, "warm-restart", 0..0),
     (NamedWorkload::MergingTypes, "merging-types", 1_270..1_275),
     (NamedWorkload::Refills, "refills", 1_280..1_284),
+    (NamedWorkload::Transfers, "transfers", 1_290..1_294),
 ];
 
 impl NamedWorkload {

@@ -53,7 +53,7 @@ impl NamedClient for Client {
         (verb, operand): (&str, u64),
     ) -> Option<()> {
         let is_durable = operand.is_multiple_of(2);
-        select(session, KEYSPACES[usize::from(!is_durable)]).await?;
+        select(session, "refills", KEYSPACES[usize::from(!is_durable)]).await?;
         let (id, row_count) = (format!("{}-{}", self.index, simulated::now_ns()), 1 + operand / 2);
         let mut lines = match verb {
             "refill" => refill(world, &id, row_count),
@@ -120,13 +120,17 @@ impl Client {
 }
 
 /// If the node does not know the keyspace, requests its creation and ends the session.
-async fn select(session: &mut PushSession, (number, mode): (u8, &str)) -> Option<()> {
+pub(super) async fn select(
+    session: &mut PushSession,
+    name: &str,
+    (number, mode): (u8, &str),
+) -> Option<()> {
     if session.keyspace() == number
         || !session.ask(&format!("SELECT {number}"), 1).await?.is_error()
     {
         return Some(());
     }
-    let name = format!("refills-{mode} NUMBER {number}");
+    let name = format!("{name}-{mode} NUMBER {number}");
     session.ask(&format!("EVENKEEL KEYSPACE CREATE {name} REPLICATION {mode} SHARDS 1"), 1).await;
     None
 }

@@ -4,7 +4,7 @@ use std::ops::ControlFlow;
 use std::sync::mpsc::SyncSender;
 
 use evenkeel_node::command::STRING_SIZE_MAX;
-use evenkeel_node::command::restore::PartBuilder;
+use evenkeel_node::command::restore::{PartBuilder, StringParts};
 use evenkeel_rdb::{Element, Event, Key, Kind, Skip, Visitor};
 use evenkeel_runtime::clock;
 use evenkeel_wire::backup::Entry;
@@ -22,7 +22,7 @@ const KEY_OVERHEAD: usize = 64;
 const ARGUMENT_OVERHEAD: usize = 16;
 /// A key that expires this soon might not be written.
 const EXPIRY_MARGIN_MS: u64 = 600_000;
-const STRING_TOO_LARGE: &str = "the string is larger than 8 MiB";
+const STRING_TOO_LARGE: &str = "the string is larger than its keyspace allows";
 const ELEMENT_TOO_LARGE: &str = "an element is larger than 1 MiB";
 
 pub(super) struct Batcher {
@@ -182,6 +182,13 @@ impl Batcher {
         else {
             return;
         };
+        if STRING_SIZE_MAX < string.len() {
+            self.flush(); // The key may be among the deletes.
+            let parts = StringParts::new(&name, string, expires_at_ms, self.if_absent);
+            let cancellation = Part(parts.cancellation());
+            parts.for_each(|part| self.send(Work::Part(Part(part))));
+            return self.send(Work::EndOfParts { cancellation, skip: None });
+        }
         let Some(mut builder) = builder else {
             let keyspace = self.database.and_then(|it| self.targets.by_database[&it].as_ref());
             let entry = Entry { key: &name, value: &string, expires_at_ms };
@@ -236,11 +243,8 @@ impl OpenKey {
             if let Element::Bytes(bytes) = element {
                 self.string = bytes;
             }
-            return if self.string.len() <= STRING_SIZE_MAX {
-                Ok(())
-            } else {
-                Err(STRING_TOO_LARGE)
-            };
+            let size_max = self.limit.map_or(usize::MAX, |(size, _)| size.max(STRING_SIZE_MAX));
+            return if self.string.len() <= size_max { Ok(()) } else { Err(STRING_TOO_LARGE) };
         };
         if !builder.add_decoded(element, clock::wall_ms()) {
             return Err("the type of an element is not supported");

@@ -10,7 +10,8 @@ use std::os::unix::fs::FileExt;
 
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use evenkeel_engine::ValueType;
-use evenkeel_node::command::restore::{Parts, large_string};
+use evenkeel_node::command::STRING_SIZE_MAX;
+use evenkeel_node::command::restore::{Parts, StringParts, large_string};
 use evenkeel_wire::backup::Entry;
 use evenkeel_wire::command::OwnedCommand;
 use evenkeel_wire::reply::Reply;
@@ -48,6 +49,12 @@ pub(super) struct CollectionItem<'a> {
     values: Option<&'a Values>,
 }
 
+/// A sparse string that is being restored.
+struct StringItem {
+    parts: StringParts,
+    command: OwnedCommand,
+}
+
 impl Deferred {
     /// Takes a root or a hidden key.
     pub(super) fn add(&mut self, entry: &Entry<'_>, value_type: ValueType) -> Result<(), Failure> {
@@ -65,6 +72,7 @@ impl Deferred {
         let (values, mut roots, mut outcomes) = (&self.values, self.roots.iter(), Vec::new());
         while roots.len() != 0 {
             let (mut strings, mut collections, mut bytes) = (Vec::new(), Vec::new(), 0);
+            let mut sparse = Vec::new();
             while bytes < BATCH_BYTES
                 && collections.len() < BATCH_COUNT
                 && let Some(&(ref key, value_type, expires_at_ms)) = roots.next()
@@ -75,6 +83,12 @@ impl Deferred {
                     ValueType::STRING => {
                         large_string(&root, &|key| values.read(key)).map(|value| {
                             bytes += value.len();
+                            if STRING_SIZE_MAX < value.len() {
+                                let mut parts =
+                                    StringParts::new(key, value, expires_at_ms, if_absent);
+                                let command = parts.next().expect("a string has a part");
+                                return sparse.push(StringItem { parts, command });
+                            }
                             strings.push(Item::of(
                                 &Entry { value: &value, ..root },
                                 client.has_default_ttl(),
@@ -87,6 +101,7 @@ impl Deferred {
                 taken.unwrap_or_else(|| outcomes.push(Outcome::malformed(key)));
             }
             outcomes.extend(client.write(strings, if_absent).await?);
+            outcomes.extend(client.write(sparse, if_absent).await?);
             outcomes.extend(client.write(collections, if_absent).await?);
         }
         Ok(outcomes)
@@ -165,6 +180,33 @@ impl Restorable for CollectionItem<'_> {
             return Some(Outcome::malformed(self.key()));
         };
         self.command = next;
+        None
+    }
+}
+
+impl Restorable for StringItem {
+    fn key(&self) -> &[u8] {
+        &self.command.arguments[1]
+    }
+
+    /// The node decides, because it must remove the parts that it has.
+    fn is_expired(&self, _now_ms: u64) -> bool {
+        false
+    }
+
+    fn work(&self) -> usize {
+        self.parts.remaining() + 1
+    }
+
+    fn command(&self, _if_absent: bool) -> Vec<&[u8]> {
+        self.command.arguments.iter().map(|it| &it[..]).collect()
+    }
+
+    fn advance(&mut self, reply: &Reply, _if_absent: bool) -> Option<Outcome> {
+        match (Outcome::of_part(reply), self.parts.next()) {
+            (Outcome::Restored, Some(next)) => self.command = next,
+            (outcome, _) => return Some(outcome),
+        }
         None
     }
 }

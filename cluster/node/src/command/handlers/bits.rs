@@ -4,7 +4,6 @@ use std::borrow::Cow;
 use std::ops::Range;
 
 use evenkeel_core::placement::catalog::VERSION_BITS;
-use evenkeel_engine::ValueType;
 use evenkeel_wire::arguments::List;
 use evenkeel_wire::command::CommandError;
 use evenkeel_wire::reply::Reply;
@@ -16,13 +15,16 @@ use super::{ADDS, Docs, FAST, READS, basic_row, spec};
 use crate::command::properties::PROCESSES_STRINGS;
 use crate::command::registry::{DataCommand, Handler};
 use crate::evaluation::events::Event;
-use crate::evaluation::{EvalError, EvalResult, Evaluation, REPLY_SIZE_MAX, rejected};
+use crate::evaluation::{EvalError, EvalResult, Evaluation, rejected};
 use crate::types::collection::each;
+use crate::types::collection::sparse_string::count_ones;
 
 mod field;
 
 /// `BITPOS` searches this many bits first, and then ever larger parts.
 const SEARCHED_BITS_MIN: usize = 8 * 4096;
+/// Maximum size of all sources of `BITOP`, in bytes. They are in memory together.
+const COMBINED_SIZE_MAX: usize = 128 * 1024 * 1024;
 
 #[rustfmt::skip] // One row per line.
 pub(super) const COMMANDS: &[DataCommand] = &[
@@ -124,12 +126,19 @@ fn bit_count<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> Ev
     if span.start < 0 && span.end.is_some_and(|end| end < span.start) {
         return Ok(Reply::Integer(0));
     }
-    let (bytes, bits) = in_bytes(span.bits(string.size()));
-    let value = &string.read(bytes)?;
-    let (head, whole, tail) = split_at_words(value, bits);
-    let at_edges: i64 = head.chain(tail).map(|at| Field::bit(at).read(value)).sum();
-    let inside: u32 = whole.iter().map(|word| u64::from_le_bytes(*word).count_ones()).sum();
-    Ok(Reply::Integer(at_edges + i64::from(inside)))
+    let bits = span.bits(string.size());
+    let (mut unknown, mut count) = (vec![bits.clone()], 0);
+    if let Some((known, one_count)) = string.known_ones(bits.start.div_ceil(8)..bits.end / 8)? {
+        (unknown, count) = (vec![bits.start..8 * known.start, 8 * known.end..bits.end], one_count);
+    }
+    let counts = each(unknown, |bits| {
+        let (bytes, bits) = in_bytes(bits);
+        let value = &string.read(bytes)?;
+        let (head, whole, tail) = split_at_words(value, bits);
+        let at_edges: i64 = head.chain(tail).map(|at| Field::bit(at).read(value)).sum();
+        Ok(at_edges + count_ones(whole.as_flattened()) as i64)
+    })?;
+    Ok(Reply::Integer(count as i64 + counts.into_iter().sum::<i64>()))
 }
 
 fn bit_pos<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalResult<'a> {
@@ -142,14 +151,18 @@ fn bit_pos<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> Eval
         return Ok(Reply::Integer(-bit));
     }
     let bits = span.bits(string.size());
-    let mut start = bits.start;
-    while start < bits.end {
-        let end = bits.end.min(start + SEARCHED_BITS_MIN + 3 * (start - bits.start));
+    let (mut start, mut searched_count) = (bits.start, 0);
+    loop {
+        start = start.max(8 * string.skip_to(start / 8, bit == 1)?);
+        if bits.end <= start {
+            break;
+        }
+        let end = bits.end.min(start + SEARCHED_BITS_MIN + 3 * searched_count);
         let (bytes, part) = in_bytes(start..end);
         if let Some(at) = find_bit(&string.read(bytes.clone())?, part, bit) {
             return Ok(Reply::Integer((8 * bytes.start + at) as i64));
         }
-        start = end;
+        (start, searched_count) = (end, searched_count + end - start);
     }
     // Without an end, the value counts as followed by zeros.
     let padding = (bit == 0 && span.end.is_none() && !bits.is_empty()).then_some(bits.end);
@@ -197,16 +210,13 @@ pub(super) fn combine<'a>(
     operator: &str,
     keys: List<'a>,
 ) -> Result<Vec<u8>, EvalError<'a>> {
-    let sources = evaluation.read_strings(
-        keys.iter(),
-        |it, key| it.lookup_as(key, ValueType::STRING),
-        Option::unwrap_or_default,
-    )?;
-    let sources = sources.ok_or_else(|| {
-        rejected(format!(
-            "ERR the source values are more than {REPLY_SIZE_MAX} bytes: combine fewer keys at once"
-        ))
-    })?;
+    let strings = each(keys.iter(), |key| evaluation.open_string(key))?;
+    if COMBINED_SIZE_MAX < strings.iter().map(|string| string.size()).sum() {
+        return Err(rejected(format!(
+            "ERR the source values are more than {COMBINED_SIZE_MAX} bytes: combine fewer keys at once"
+        )));
+    }
+    let sources = each(&strings, |string| string.read_any(0..usize::MAX))?;
     let size = sources.iter().map(|source| source.len()).max().unwrap_or(0);
     let mut result = sources[0].to_vec();
     result.resize(size, 0);

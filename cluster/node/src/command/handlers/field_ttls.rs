@@ -9,6 +9,7 @@ use evenkeel_wire::reply::Reply;
 use super::arguments::{argument, integer, keyword};
 use super::keys::expiry_reply;
 use super::restore::INCOMPLETE_EXPIRY_MS;
+use super::transfer::is_transfer_key;
 use super::{ADDS, FAST, READS, REMOVES, collections};
 use crate::command::properties::NO_TOUCH;
 use crate::command::registry::{DataCommand, Handler};
@@ -146,7 +147,7 @@ fn expiry<'a>(
 fn purge<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalResult<'a> {
     let mut hash = evaluation.open(argument(arguments, 0)?, Hash)?;
     // A restore counts the fields that it has sent.
-    if hash.expires_at_ms == INCOMPLETE_EXPIRY_MS {
+    if hash.expires_at_ms == INCOMPLETE_EXPIRY_MS || is_transfer_key(argument(arguments, 0)?) {
         return Ok(Reply::Integer(0));
     }
     Probe::FieldsPurged.reach_if(|| hash.has_expired_fields());

@@ -11,7 +11,7 @@ use super::{READS, bits, hyperloglog, spec};
 use crate::command::Invocation;
 use crate::command::properties::{PROCESSES_STRINGS, RETURNS_STRINGS};
 use crate::command::registry::{Action, DataCommand};
-use crate::evaluation::{EvalResult, Evaluation};
+use crate::evaluation::{EvalResult, Evaluation, REPLY_SIZE_MAX, rejected};
 
 const UNION: &str = "union";
 const OPERATORS: [&str; 4] = [UNION, "and", "or", "xor"];
@@ -50,5 +50,10 @@ fn fold<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalRes
         UNION => hyperloglog::encoded_union(evaluation, arguments.skip(1))?,
         operator => bits::combine(evaluation, operator, arguments.skip(1))?,
     };
+    if REPLY_SIZE_MAX < value.len() {
+        return Err(rejected(format!(
+            "ERR a source in another shard has more than {REPLY_SIZE_MAX} bytes: give the keys the same {{tag}}"
+        )));
+    }
     Ok(Reply::Bulk(value.into()))
 }

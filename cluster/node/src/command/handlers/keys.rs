@@ -210,7 +210,7 @@ fn memory_usage<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) ->
     let chunks_size = match Kind::of(present.value_type) {
         _ if !present.value_type.has_chunks() => 0,
         Some(kind) => evaluation.open(key, kind)?.estimate_size()?,
-        None => evaluation.string_size(key, &present)?,
+        None => evaluation.load_string(key, &present)?.stored_size()?,
     };
     let value_size = match present.location {
         ValueLocation::Memory(value) => value.len(),
@@ -280,17 +280,23 @@ fn copy_to<'a>(
     to: &'a [u8],
     is_move: bool,
 ) -> Result<(), EvalError<'a>> {
-    if let Some(found) = evaluation.lookup(from) {
-        if found.value_type.has_chunks() {
-            return evaluation.copy_chunked(from, to, &found, is_move);
-        }
-
-        let drops_ttl = PlantedBug::RenameDropsTtl.is_planted();
-        evaluation.put_typed(
-            to,
-            (found.load(from)?.to_vec(), found.value_type),
-            if drops_ttl { 0 } else { found.expires_at_ms },
-        );
+    let Some(mut found) = evaluation.lookup(from) else { return Ok(()) };
+    if !found.value_type.has_chunks() && PlantedBug::RenameDropsTtl.is_planted() {
+        found.expires_at_ms = 0;
     }
+    copy_value(evaluation, [from, to], &found, is_move)
+}
+
+/// Gives `to` the value of `from`, with the expiry time in `found`.
+pub(super) fn copy_value<'v, 'a>(
+    evaluation: &mut Evaluation<'v, 'a>,
+    [from, to]: [&'a [u8]; 2],
+    found: &LiveKey<'v>,
+    is_move: bool,
+) -> Result<(), EvalError<'a>> {
+    if found.value_type.has_chunks() {
+        return evaluation.copy_chunked(from, to, found, is_move);
+    }
+    evaluation.put_typed(to, (found.load(from)?.to_vec(), found.value_type), found.expires_at_ms);
     Ok(())
 }

@@ -21,6 +21,7 @@ mod lcs;
 pub(crate) mod leases;
 mod lists;
 pub(crate) mod number;
+pub(crate) mod payload;
 pub mod restore;
 mod sampling;
 mod set_algebra;
@@ -29,6 +30,7 @@ pub(super) mod sort;
 mod sorted_sets;
 pub(super) mod streams;
 mod strings;
+pub(crate) mod transfer;
 
 pub(super) const FAMILIES: &[&[DataCommand]] = &[
     strings::COMMANDS,

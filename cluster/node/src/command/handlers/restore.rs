@@ -1,9 +1,10 @@
-//! Restores a collection from a backup or an import, in parts that are safe to send twice.
+//! Restores a collection or a sparse string from a backup or an import, in parts that are safe to send twice.
 //!
 //! `RESTOREPART key type offset length expires-at-ms NX|REPLACE element…` adds the elements from `offset`
 //! on. A field is followed by its value, and a member of a sorted set by its score. A stream has pairs in its
 //! stored encoding; the last pair of each part is its state, and is not counted. With the type `hashex`, each value of
-//! a hash is followed by its expiry time or 0.
+//! a hash is followed by its expiry time or 0. A string has one offset and its bytes from there on; `offset` is then its
+//! size so far.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -18,15 +19,21 @@ use evenkeel_wire::reply::Reply;
 use evenkeel_wire::table::Spec;
 
 pub use self::builder::{EntryId, PartBuilder};
+#[doc(hidden)]
+pub use self::strings::StringParts;
 use super::ADDS;
 use super::arguments::{argument, at_least, keyword, parse_score};
+use super::payload::bad_data;
+#[doc(hidden)]
+pub use super::transfer::TRANSFER_PREFIX;
+use super::transfer::{TRANSFER_TTL_MS, is_transfer_key, lost};
 use crate::command::registry::{Action, DataCommand};
-use crate::evaluation::events::Event;
+use crate::evaluation::events::{Event, Events};
 use crate::evaluation::{EvalError, EvalResult, Evaluation, Seen, View, rejected};
 use crate::types::collection::{Edit, Element, Kind, each, large_string};
-use crate::types::string::read_string;
 
 mod builder;
+mod strings;
 
 const SPEC: Spec =
     Spec::new("restorepart", -8, ADDS, "Writes a part of a collection from a backup.")
@@ -34,7 +41,9 @@ const SPEC: Spec =
         .with_keys(1, 1);
 
 pub(super) const COMMANDS: &[DataCommand] =
-    &[DataCommand::new(SPEC, VERSION_COLLECTIONS, Action::OnKeys(restore_part)).on(Kind::List)];
+    &[DataCommand::new(SPEC, VERSION_COLLECTIONS, Action::OnKeys(restore_part))
+        .on(Kind::List)
+        .notifying(&[])];
 
 /// The expiry time, in the year 2255, of a collection that lacks parts. `NX` replaces such a one.
 pub(super) const INCOMPLETE_EXPIRY_MS: u64 = 9_000_000_000_002;
@@ -143,11 +152,29 @@ impl Parts {
 /// Returns a string with chunks, or `None` if a chunk is missing or malformed.
 pub fn large_string(root: &Entry<'_>, read_chunk: &ReadChunk<'_>) -> Option<Vec<u8>> {
     let mut value = Loaded::new(root, large_string::VALUE_TYPE);
-    for key in read_string(&value, root.key).err()? {
-        let chunk = read_chunk(&key)?;
-        value.chunks.insert(key, chunk);
+    // The pages that stay zero take no memory.
+    let (mut bytes, mut start) = (vec![0; large_string::size_in(root.value)?], 0);
+    while start < bytes.len() {
+        let read = Evaluation::new(&value, 0).open_string(root.key).and_then(|string| {
+            let offset = string.skip_to(start, true)?;
+            Ok((offset, string.read(offset..offset + PART_SIZE_MAX)?.into_owned()))
+        });
+        match read {
+            Ok((offset, part)) => {
+                start = offset + part.len();
+                bytes[offset..start].copy_from_slice(&part);
+                value.chunks.clear();
+            }
+            Err(EvalError::NeedValues(keys)) => {
+                for key in keys {
+                    let chunk = read_chunk(&key)?;
+                    value.chunks.insert(key.into_owned(), chunk);
+                }
+            }
+            Err(EvalError::Rejected(_)) => return None,
+        }
     }
-    read_string(&value, root.key).ok()?
+    Some(bytes)
 }
 
 impl Loaded {
@@ -173,39 +200,99 @@ impl View for Loaded {
     }
 }
 
+/// The arguments of a `RESTOREPART` before its elements.
+struct Part<'a> {
+    key: &'a [u8],
+    offset: usize,
+    len: usize,
+    expires_at_ms: u64,
+    if_absent: bool,
+}
+
+/// A value before a part is added to it.
+struct Progress {
+    len: usize,
+    expires_at_ms: u64,
+}
+
+impl<'a> Part<'a> {
+    fn of(arguments: List<'a>) -> Result<Part<'a>, CommandError> {
+        Ok(Part {
+            key: argument(arguments, 0)?,
+            offset: number(arguments, 2)?,
+            len: number(arguments, 3)?,
+            expires_at_ms: number(arguments, 4)? as u64,
+            if_absent: keyword(arguments, 5, &["nx", "replace"])? == "nx",
+        })
+    }
+
+    fn keeps_old_value(&self, evaluation: &mut Evaluation<'_, 'a>) -> bool {
+        self.offset == 0
+            && self.if_absent
+            && evaluation
+                .lookup(self.key)
+                .is_some_and(|it| it.expires_at_ms != INCOMPLETE_EXPIRY_MS)
+    }
+
+    /// Returns the result of a part that ends at `end`, unless it is to be added.
+    fn settle(
+        &self,
+        evaluation: &mut Evaluation<'_, 'a>,
+        old: &Progress,
+        end: usize,
+    ) -> Option<EvalResult<'a>> {
+        let is_incomplete = old.expires_at_ms == INCOMPLETE_EXPIRY_MS;
+        if self.expires_at_ms != 0 && self.expires_at_ms <= evaluation.now_ms {
+            // Only the parts of an expired value are removed, and not what it would have replaced.
+            is_incomplete.then(|| evaluation.delete(self.key));
+            Some(Ok(Reply::Integer(0)))
+        } else if old.len != self.offset && is_transfer_key(self.key) {
+            Some(Err(lost()))
+        } else if self.offset != 0
+            && old.len == end
+            && (end < self.len || !is_incomplete)
+            && !is_transfer_key(self.key)
+        {
+            Some(Ok(Reply::OK))
+        } else {
+            let changed = || rejected("ERR the collection was changed while it was being restored");
+            (old.len != self.offset).then(|| Err(changed()))
+        }
+    }
+
+    /// Returns the expiry time and the events of the value once it ends at `end`.
+    fn effects(&self, now_ms: u64, end: usize) -> (u64, Events) {
+        if is_transfer_key(self.key) {
+            return (now_ms + TRANSFER_TTL_MS, &[]);
+        }
+        let expires_at_ms = if end < self.len { INCOMPLETE_EXPIRY_MS } else { self.expires_at_ms };
+        (expires_at_ms, &[Event::Generic("restore")])
+    }
+}
+
+fn number(arguments: List<'_>, index: usize) -> Result<usize, CommandError> {
+    at_least(arguments, index, 0, "ERR value is out of range, must be positive")
+}
+
 fn restore_part<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalResult<'a> {
-    let (key, has_ttls) =
-        (argument(arguments, 0)?, keyword(arguments, 1, &[HASH_WITH_TTLS]).is_ok());
+    if keyword(arguments, 1, &[strings::TYPE_NAME]).is_ok() {
+        return strings::restore_part(evaluation, arguments);
+    }
+    let has_ttls = keyword(arguments, 1, &[HASH_WITH_TTLS]).is_ok();
     let name = if has_ttls { "hash" } else { keyword(arguments, 1, &Kind::ALL.map(Kind::name))? };
-    let kind = Kind::named(name).ok_or(CommandError::Syntax)?;
-    let number =
-        |index| at_least(arguments, index, 0, "ERR value is out of range, must be positive");
-    let (offset, len, expires_at_ms) = (number(2)?, number(3)?, number(4)? as u64);
-    let if_absent = keyword(arguments, 5, &["nx", "replace"])? == "nx";
+    let (kind, part) = (Kind::named(name).ok_or(CommandError::Syntax)?, Part::of(arguments)?);
     let has_pairs = matches!(kind, Kind::Hash | Kind::SortedSet | Kind::Stream);
     let indexes =
         (6..arguments.count()).step_by(1 + usize::from(has_pairs) + usize::from(has_ttls));
-    let end = offset + indexes.len() - usize::from(kind == Kind::Stream);
-    if offset == 0
-        && if_absent
-        && evaluation.lookup(key).is_some_and(|it| it.expires_at_ms != INCOMPLETE_EXPIRY_MS)
-    {
+    let (key, end) = (part.key, part.offset + indexes.len() - usize::from(kind == Kind::Stream));
+    if part.keeps_old_value(evaluation) {
         return Ok(Reply::Null);
     }
     let mut collection =
-        if offset == 0 { evaluation.create(key, kind) } else { evaluation.open(key, kind)? };
-    if expires_at_ms != 0 && expires_at_ms <= evaluation.now_ms {
-        // Only the parts of an expired collection are removed, and not what it would have replaced.
-        let is_incomplete = collection.expires_at_ms == INCOMPLETE_EXPIRY_MS;
-        is_incomplete.then(|| evaluation.delete(key));
-        return Ok(Reply::Integer(0));
-    } else if offset != 0
-        && collection.item_count() == end
-        && (end < len || collection.expires_at_ms != INCOMPLETE_EXPIRY_MS)
-    {
-        return Ok(Reply::OK);
-    } else if collection.item_count() != offset {
-        return Err(rejected("ERR the collection was changed while it was being restored"));
+        if part.offset == 0 { evaluation.create(key, kind) } else { evaluation.open(key, kind)? };
+    let old = Progress { len: collection.item_count(), expires_at_ms: collection.expires_at_ms };
+    if let Some(result) = part.settle(evaluation, &old, end) {
+        return result;
     }
     let elements = each(indexes.clone(), |at| {
         let second = if has_pairs { argument(arguments, at + 1)? } else { &[] };
@@ -220,9 +307,13 @@ fn restore_part<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) ->
     })?;
     collection.put_all(elements.len(), |index| elements[index])?;
     if has_ttls {
-        let times = each(indexes, |at| Ok(number(at + 2)? as u64))?;
+        let times = each(indexes, |at| Ok(number(arguments, at + 2)? as u64))?;
         collection.edit_ttls(elements.iter().map(|it| it.0), |index, _| Edit::Put(times[index]))?;
     }
-    collection.expires_at_ms = if end < len { INCOMPLETE_EXPIRY_MS } else { expires_at_ms };
-    evaluation.save(collection, &[Event::Generic("restore")]).map(|()| Reply::OK)
+    if collection.item_count() != end && is_transfer_key(key) {
+        return Err(bad_data("an element occurs twice"));
+    }
+    let events;
+    (collection.expires_at_ms, events) = part.effects(evaluation.now_ms, end);
+    evaluation.save(collection, events).map(|()| Reply::OK)
 }

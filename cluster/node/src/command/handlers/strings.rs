@@ -24,7 +24,7 @@ use crate::command::properties::{
 use crate::command::registry::{DataCommand, Handler};
 use crate::command::scatter::Merge;
 use crate::evaluation::events::Event;
-use crate::evaluation::{EvalError, EvalResult, Evaluation, LiveKey, rejected, reply_too_large};
+use crate::evaluation::{EvalError, EvalResult, Evaluation, rejected, reply_too_large};
 use crate::types::string::StringValue;
 
 #[rustfmt::skip] // One row per line.
@@ -271,12 +271,8 @@ fn incr_by_float<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -
     Ok(reply)
 }
 
-fn m_get<'v, 'a>(evaluation: &mut Evaluation<'v, 'a>, arguments: List<'a>) -> EvalResult<'a> {
-    let find = |evaluation: &mut Evaluation<'v, 'a>, key| {
-        Ok(evaluation.lookup(key).filter(LiveKey::is_string))
-    };
-    let values =
-        evaluation.read_strings(arguments.iter(), find, |it| it.map_or(Reply::Null, bulk))?;
+fn m_get<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalResult<'a> {
+    let values = evaluation.read_strings(arguments.iter(), |it| it.map_or(Reply::Null, bulk))?;
     Ok(values.map_or_else(reply_too_large, Reply::Array))
 }
 

@@ -43,6 +43,7 @@ impl ReadSet {
             chunking: Chunking {
                 collections: !shards.are_ranges(),
                 strings: context.chunks_strings(keyspace),
+                sparse_strings: context.supports(Feature::LargeValues),
                 compact: context.supports(Feature::CompactCollections),
                 garbage: context.supports(Feature::GarbageCollection),
                 copies: context.supports(Feature::CopiesInSteps),
@@ -57,6 +58,7 @@ impl ReadSet {
         let chunking = Chunking {
             collections: true,
             strings: true,
+            sparse_strings: context.supports(Feature::LargeValues),
             compact: context.supports(Feature::CompactCollections),
             tables: true,
             shard_count,

@@ -5,7 +5,8 @@ use evenkeel_core::probes::Probe;
 
 use super::chunks::{put_marker, put_owner};
 use super::elements::ELEMENT_OVERHEAD;
-use super::{Collection, Kind, Result, damaged, each, id_of};
+use super::sparse_string::SparseString;
+use super::{Collection, Kind, Result, damaged, each, id_of, large_string};
 use crate::diagnostics::buggify::batch_limit;
 use crate::evaluation::hidden_keys::{self, CopyRequest};
 use crate::evaluation::{EvalError, Evaluation, LiveKey, Seen, Update};
@@ -53,6 +54,9 @@ impl<'v, 'a> Evaluation<'v, 'a> {
             return Ok(());
         }
         let Some(kind) = Kind::of(found.value_type) else {
+            if large_string::is_sparse(root) {
+                return self.copy_sparse([from, to], root, found);
+            }
             let bytes = self.load_string(from, found)?.all()?;
             return self.put(to, bytes.into_owned(), found.expires_at_ms);
         };
@@ -61,15 +65,40 @@ impl<'v, 'a> Evaluation<'v, 'a> {
         let count = source.len() + source.members.len();
         if chunking.copies
             && batch_limit(DIRECT_SIZE_MAX) < count * (source.element_size_max + ELEMENT_OVERHEAD)
-            && let Some(id) = self.copied_id(CopyRequest { from, to, root })?
+            && self.adopt_copy([from, to], root, found)?
         {
-            self.writes.extend([Update::delete(hidden_keys::sentinel(to, id)), put_owner(to, id)]);
-            let root = [&id.to_le_bytes(), &root[size_of::<u64>()..]].concat();
-            self.put_typed(to, (root, found.value_type), found.expires_at_ms);
             return Ok(());
         }
         each([&mut source.ordered, &mut source.members], |tree| tree.detach(&mut source.chunks))?;
         let Collection { chunks, key_exists, .. } = self.create(to, kind);
         self.save(Collection { chunks, key_exists, is_changed: true, ..source }, &[])
+    }
+
+    fn copy_sparse(
+        &mut self,
+        [from, to]: [&'a [u8]; 2],
+        root: &[u8],
+        found: &LiveKey<'v>,
+    ) -> Result<()> {
+        if self.view.chunking().copies && self.adopt_copy([from, to], root, found)? {
+            return Ok(());
+        }
+        let (source, mut copy) =
+            (SparseString::open(self, from, root)?, SparseString::new(self, to));
+        copy.write(source.size(), &source.parts()?).map(|()| copy.save(self, found.expires_at_ms))
+    }
+
+    /// Has a coordinator copy the chunks, and gives them to `to`. Returns `false` if that copy is used already.
+    fn adopt_copy(
+        &mut self,
+        [from, to]: [&'a [u8]; 2],
+        root: &[u8],
+        found: &LiveKey<'v>,
+    ) -> Result<bool> {
+        let Some(id) = self.copied_id(CopyRequest { from, to, root })? else { return Ok(false) };
+        self.writes.extend([Update::delete(hidden_keys::sentinel(to, id)), put_owner(to, id)]);
+        let root = [&id.to_le_bytes(), &root[size_of::<u64>()..]].concat();
+        self.put_typed(to, (root, found.value_type), found.expires_at_ms);
+        Ok(true)
     }
 }

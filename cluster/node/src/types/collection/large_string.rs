@@ -12,11 +12,11 @@ use evenkeel_engine::ValueType;
 use super::chunks::Chunks;
 use super::tree_node::{put_number, take_number};
 use super::{Result, damaged, each};
-use crate::evaluation::{Evaluation, STRING_SIZE_MAX, Update};
+use crate::evaluation::{Evaluation, SPARSE_SIZE_MAX, STRING_SIZE_MAX, Update};
 
 pub(crate) const VALUE_TYPE: ValueType = ValueType::STRING.with_chunks(true);
 /// The size of each chunk but the last, in bytes. It is part of the stored format.
-const CHUNK_SIZE: usize = 8 * 1024;
+pub(super) const CHUNK_SIZE: usize = 8 * 1024;
 /// Minimum size of a root without the numbers of its chunks, in bytes.
 const HEAD_SIZE_MIN: usize = 12;
 
@@ -60,26 +60,8 @@ impl<'v, 'a> LargeString<'v, 'a> {
 
     /// Grows the string to `size` with zeros, and puts bytes at offsets. Call it once, before `save`.
     pub(crate) fn write(&mut self, size: usize, patches: &[(usize, &[u8])]) -> Result<()> {
-        let ranges = patches.iter().map(|(offset, bytes)| *offset..offset + bytes.len());
-        let touched = BTreeSet::from_iter(
-            ranges
-                .chain(std::iter::once(self.size..size))
-                .filter(|it| !it.is_empty())
-                .flat_map(|it| indexes(&it)),
-        );
-        let mut touched = BTreeMap::from_iter(each(touched, |index| {
-            let old = self.chunk(index, CHUNK_SIZE)?;
-            let mut new = old.to_vec();
-            new.resize(part_of(&(0..size), index).len(), 0);
-            Ok((index, (old, new)))
-        })?);
-        for &(offset, mut bytes) in patches {
-            let written = offset..offset + bytes.len();
-            for (index, (_, new)) in touched.range_mut(indexes(&written)) {
-                let part = &mut new[part_of(&written, *index)];
-                part.copy_from_slice(bytes.split_off(..part.len()).unwrap_or_default());
-            }
-        }
+        let grown = indexes(&(self.size..size)).filter(|_| self.size < size);
+        let touched = patch(size, patches, grown, |index| self.chunk(index, CHUNK_SIZE))?;
         for (index, (old, new)) in touched {
             if new != old {
                 match self.numbers.get_mut(index) {
@@ -110,27 +92,65 @@ impl<'v, 'a> LargeString<'v, 'a> {
     }
 }
 
+/// The old and the new bytes of chunks, by their indexes.
+pub(super) type Patched<'v> = BTreeMap<usize, (&'v [u8], Vec<u8>)>;
+
+/// Puts bytes at offsets in a string of `size` bytes. Returns the chunks that this touches, and those in `extra`.
+pub(super) fn patch<'v>(
+    size: usize,
+    patches: &[(usize, &[u8])],
+    extra: impl Iterator<Item = usize>,
+    read: impl Fn(usize) -> Result<&'v [u8]>,
+) -> Result<Patched<'v>> {
+    let touched = BTreeSet::from_iter(touched_by(patches).chain(extra));
+    let mut touched = BTreeMap::from_iter(each(touched, |index| {
+        let old = read(index)?;
+        let mut new = old.to_vec();
+        new.resize(part_of(&(0..size), index).len(), 0);
+        Ok((index, (old, new)))
+    })?);
+    for &(offset, mut bytes) in patches {
+        let written = offset..offset + bytes.len();
+        for (index, (_, new)) in touched.range_mut(indexes(&written)) {
+            let part = &mut new[part_of(&written, *index)];
+            part.copy_from_slice(bytes.split_off(..part.len()).unwrap_or_default());
+        }
+    }
+    Ok(touched)
+}
+
+/// Returns the indexes of the chunks that patches touch, with duplicates.
+pub(super) fn touched_by(patches: &[(usize, &[u8])]) -> impl Iterator<Item = usize> {
+    let ranges = patches.iter().map(|(offset, bytes)| *offset..offset + bytes.len());
+    ranges.filter(|range| !range.is_empty()).flat_map(|range| indexes(&range))
+}
+
+/// Returns whether this is the root of a `SparseString`.
+pub(crate) fn is_sparse(root: &[u8]) -> bool {
+    size_in(root).is_some_and(|size| STRING_SIZE_MAX < size)
+}
+
 /// Returns the size of the string with this root.
 pub(crate) fn size_in(root: &[u8]) -> Option<usize> {
     let rest = &mut root.get(size_of::<u64>()..)?;
     take_number(rest)
         .and(take_number(rest))
         .map(|it| it as usize)
-        .filter(|it| *it <= STRING_SIZE_MAX)
+        .filter(|it| *it <= SPARSE_SIZE_MAX)
 }
 
-/// Bounds the size of a string whose root is on disk.
+/// Bounds the size of a string whose root is on disk, unless it is sparse.
 pub(crate) fn size_max(root_size: usize) -> usize {
     STRING_SIZE_MAX.min(root_size.saturating_sub(HEAD_SIZE_MIN) * CHUNK_SIZE)
 }
 
 /// Returns the chunks that have some bytes of a range.
-fn indexes(range: &Range<usize>) -> Range<usize> {
+pub(super) fn indexes(range: &Range<usize>) -> Range<usize> {
     range.start / CHUNK_SIZE..range.end.div_ceil(CHUNK_SIZE)
 }
 
 /// Returns the bytes of one chunk that are in a range.
-fn part_of(range: &Range<usize>, index: usize) -> Range<usize> {
+pub(super) fn part_of(range: &Range<usize>, index: usize) -> Range<usize> {
     let within = |offset: usize| offset.saturating_sub(index * CHUNK_SIZE).min(CHUNK_SIZE);
     within(range.start)..within(range.end)
 }

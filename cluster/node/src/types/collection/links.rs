@@ -2,8 +2,8 @@
 
 use evenkeel_engine::ValueType;
 
-use super::Kind;
 use super::tree_node::{Stored, Subtree, take_number};
+use super::{Kind, large_string};
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Link {
@@ -16,7 +16,10 @@ pub(crate) struct Link {
 pub(crate) fn of_root(root: &[u8], value_type: ValueType) -> Option<Vec<Link>> {
     let (rest, mut links) = (&mut root.get(size_of::<u64>()..)?, Vec::new());
     let numbers = &mut std::iter::from_fn(|| take_number(rest));
-    if Kind::of(value_type).is_none() {
+    if Kind::of(value_type).is_none() && large_string::is_sparse(root) {
+        numbers.nth(1)?;
+        return of_node(rest, 2);
+    } else if Kind::of(value_type).is_none() {
         return Some(numbers.skip(2).map(|number| Link { number, height: 0 }).collect());
     }
     numbers.nth(2)?;

@@ -4,11 +4,14 @@ use evenkeel_engine::ValueType;
 use evenkeel_engine::store::ChunkTable;
 
 use super::tree_node::{Stored, Subtree, put_number, take_number};
-use super::{Kind, links};
+use super::{Kind, large_string, links};
 
-/// Returns the value in its form without chunks, or `None` if it is damaged.
+/// Returns the value in its form without chunks, or `None` if it is damaged or a sparse string.
 pub(crate) fn pack(root: &[u8], value_type: ValueType, table: &ChunkTable) -> Option<Vec<u8>> {
     if Kind::of(value_type).is_none() {
+        if large_string::is_sparse(root) {
+            return None;
+        }
         let chunks = links::of_root(root, value_type)?.into_iter().map(|it| table.get(it.number));
         return Some(chunks.collect::<Option<Vec<&[u8]>>>()?.concat());
     }

@@ -8,12 +8,13 @@ use evenkeel_wire::command::OwnedCommand;
 use evenkeel_wire::reply::Reply;
 
 use super::*;
-use crate::command::restore::Parts;
+use crate::command::restore::{self, Parts};
 use crate::command::{Invocation, scan};
 use crate::diagnostics::observe::digest;
 use crate::evaluation::{Chunking, Seen, View, hidden_keys};
 
 mod compact;
+mod sparse;
 
 /// Keys whose values are all on disk when a command starts.
 #[derive(Default, Clone)]
@@ -59,6 +60,7 @@ impl View for Keys {
         Chunking {
             collections: is_on,
             strings: is_on,
+            sparse_strings: true,
             compact: self.allows_compact,
             garbage: self.leaves_garbage,
             tables: self.has_tables,

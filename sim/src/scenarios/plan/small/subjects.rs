@@ -14,7 +14,7 @@ use super::super::NamedWorkload::{
     Bank, CachedBank, Capacity, Commands, DurableLeases, Eviction, Gossip, Leases, MergingTypes,
     MultiMaster, MultiMasterCommands, PaxosCommands, PaxosKeyspaces, PrimaryReplica,
     PrimaryReplicaCommands, PubSub, Queues, Raft, Rebalancer, RedisPort, Refills, Splits, Tracking,
-    TypedClients, Zones,
+    Transfers, TypedClients, Zones,
 };
 use super::super::families::Family;
 use super::super::{NamedWorkload, ObjectKind, Plan, Replication};
@@ -95,6 +95,7 @@ const SUBJECTS: &[Subject] = &[
     durable(5, "leases/", &[Workload(Leases), Workload(DurableLeases), Shards]),
     durable(5, "eviction/", &[Workload(Eviction)]),
     durable(5, "consensus/ storage/", &[Workload(Refills), Sometimes(2, &Workload(Commands))]),
+    durable(5, "consensus/ storage/", &[Workload(Transfers), SmallSteps]),
     durable(3, "rebalancer/", &[Workload(PaxosKeyspaces), Shards]),
     cached(3, "primary-replica/ rebalancer/", &[Workload(PrimaryReplica), TYPED, REDIRECT]),
     cached(
@@ -108,7 +109,11 @@ const SUBJECTS: &[Subject] = &[
          primary-replica/marked- primary-replica/locked- primary-replica/receipt-",
         &[Workload(CachedBank)],
     ),
-    cached(5, "primary-replica/", &[Workload(Refills)]),
+    cached(
+        5,
+        "primary-replica/",
+        &[Workload(Refills), Workload(Transfers), Sometimes(2, &SmallSteps)],
+    ),
     cached(4, "leases/", &[Workload(Leases)]),
     cached(3, "tracking/", &[Workload(Tracking), Workload(PrimaryReplica)]),
     multi_master("multi-master/ rebalancer/", &[Workload(MultiMaster), TYPED]),

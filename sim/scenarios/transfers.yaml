@@ -1,0 +1,13 @@
+about: Hashes are dumped and restored in parts, and sparse bitmaps are copied, while nodes are killed.
+nodes: 3
+lasts: 6s
+clients: 1
+think: 100ms
+objects: [register]
+workloads: [transfers]
+knobs: { link: { latency_us: 3000 }, whims: [node/key-by-key] }
+faults:
+  - at: 2s..3s
+    times: 2
+    every: 2s
+    fault: { kill: { node: any, death: process, down: 100ms..700ms } }
