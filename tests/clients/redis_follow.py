@@ -88,6 +88,47 @@ def check_failover_of_the_source(fixture):
     assert fixture.target("MGET", "before", "after") == [replica("GET", "before"), b"1"]
 
 
+def check_failover_behind_one_address(fixture):
+    (primary, _), (replica, _) = (fixture.start_server({"repl-diskless-sync-delay": 0}) for _ in range(2))
+    replica("REPLICAOF", HOST, primary.port)
+    wait_until(lambda: re.search(rb"uptime_in_seconds:([5-9]|\d\d)", replica("INFO", "server")))
+    process, log, has_copied = start_import(fixture, fixture.target.port, [url(primary), "--follow=600"])
+    wait_until(lambda: primary("INCR", "before") and has_copied(1))
+    primary("WAIT", 1, 0)
+    kill(primary)
+    replica("REPLICAOF", "NO", "ONE")
+    wait_until(lambda: "starting over" in log.read_text())
+    replica("CONFIG", "SET", "port", primary.port)
+    wait_until(lambda: replica("INCR", "after") and has_copied(2))
+    process.send_signal(signal.SIGUSR1)
+    assert process.wait(120) == 0 and "finished on request" in log.read_text(), log.read_text()
+    assert fixture.target("MGET", "before", "after") == replica("MGET", "before", "after")
+
+
+def check_shared_source(fixture):
+    """Database 3 moves, while its keys expire and database 0 is written and flushed."""
+    source, _ = fixture.start_server()
+    other = Client(source.port)
+    source("SELECT", 3)
+    source.pipeline([("SET", "string:same", 1), ("SET", "string:large", bytes(2_000_000)), ("SET", "string:quiet", 1)])
+    source.pipeline(("SET", f"string:brief{it}", 1, "PX", 50 * it) for it in range(1, 3000))
+    process, log, has_copied = start_import(fixture, fixture.target.port, [f"{url(source)}/3", "--follow=2"])
+
+    def disturb():
+        other.pipeline([("FLUSHDB",), ("INCR", "string:same"), ("SET", f"key{time.monotonic()}", 1)])
+        source("INCR", "ElastiCacheMasterReplicationTimestamp")
+        time.sleep(0.2)
+        return True
+
+    wait_until(lambda: disturb() and source("INCR", "string:same") and has_copied(1))
+    source("SETRANGE", "string:large", 0, "last")
+    wait_until(lambda: disturb() and process.poll() is not None)
+    assert process.returncode == 0 and "starting over" not in log.read_text(), log.read_text()
+    assert source("EXISTS", "string:brief2999"), "the import has outlasted the keys that expire"
+    keys = ("string:same", "string:large", "string:quiet", "string:brief2999")
+    assert fixture.target("MGET", *keys) == source("MGET", *keys)
+
+
 def check_eviction_warning(fixture, source):
     address = f"--address={HOST}:{fixture.target.port}"
     fixture.evenkeel("keyspace", "create", "small", "--replication=primary-replica", "--memory-max=8MiB", address)
@@ -135,6 +176,8 @@ def main():
         source, other = (fixture.start_server({"sanitize-dump-payload": "yes"})[0] for _ in range(2))
         check_eviction_warning(fixture, other)
         check_failover_of_the_source(fixture)
+        check_failover_behind_one_address(fixture)
+        check_shared_source(fixture)
         fill(source, int(count))
         check_follow(fixture, source, Client(int(victim_port)))
         for _, keyspace in DATABASES:

@@ -4,7 +4,7 @@ use std::process::Command;
 
 use crate::backup_keyspaces::exits_with;
 use crate::binary::{TempDir, evenkeel, run};
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, wait_until};
 use crate::primary_replica::{select, wait_until_settled};
 use crate::programs::{output_of, python_program, redis_server};
 use crate::resp::{check, words};
@@ -81,4 +81,33 @@ fn an_import_from_the_cluster_itself_is_refused_unless_it_copies_to_another_keys
     check(&mut source.connect(), "SET order 8", "OK");
     exits_with(0, import(source.resp_port, target.resp_port, "--replace"));
     assert_eq!(words(target.connect().ask("GET order")), "8");
+}
+
+#[test]
+#[ignore = "ci"]
+fn another_cluster_is_followed_until_only_its_keys_expire() {
+    let dir = TempDir::new();
+    let (source, target) = (Cluster::start_small(&dir.path, 2), Standalone::start(&[]));
+    let (writer, reader) = (&mut source.connect(2), &mut target.connect());
+    writer.ask_all((1..300).map(|number| format!("SET brief:{number} 1 PX {}", 500 * number)));
+    writer.ask_all(
+        ["XADD jobs 1 f v", "XGROUP CREATE jobs g 0", "XREADGROUP GROUP g c STREAMS jobs >"]
+            .map(str::to_owned)
+            .into_iter(),
+    );
+    let [from, to] = [source.port, target.resp_port].map(|port| format!("127.0.0.1:{port}"));
+    std::thread::scope(|scope| {
+        let import = scope
+            .spawn(|| run(&["import", &format!("redis://{from}"), "--follow=2", "--address", &to]));
+        wait_until("a change is followed", || {
+            let _count = writer.ask("INCR count");
+            words(reader.ask("GET count")).parse().is_ok_and(|count: u32| 40 < count)
+        });
+        check(writer, "XACK jobs g 1", "Integer(1)");
+        exits_with(0, import.join().unwrap());
+    });
+    check(writer, "EXISTS brief:299", "Integer(1)");
+    for command in ["GET count", "PEXPIRETIME brief:299", "XPENDING jobs g"] {
+        assert_eq!(reader.ask(command), writer.ask(command), "{command}");
+    }
 }

@@ -29,6 +29,7 @@ use crate::flag_values::path;
 use crate::output::{Output, show};
 use crate::snapshot::writer::RestoreClient;
 
+mod activity;
 mod batcher;
 mod changes;
 mod databases;
@@ -38,8 +39,10 @@ mod follow;
 mod link;
 mod live;
 mod own_cluster;
+mod primary;
 mod report;
 mod url;
+mod witnesses;
 mod writer;
 
 /// Number of batches that wait to be written.
@@ -60,8 +63,8 @@ pub(crate) struct ImportArguments {
     /// Overwrite existing keys. Without it, they keep their values.
     #[arg(long)]
     replace: bool,
-    /// Keep copying what changes, until the source has had no write for SECONDS, by default 5. The keyspaces must
-    /// be empty; with --replace, all their keys are deleted first.
+    /// Keep copying what changes, until the imported data has had no write for SECONDS, by default 5, or until
+    /// SIGUSR1. The keyspaces must be empty; with --replace, all their keys are deleted first.
     #[arg(long, value_name = "SECONDS", require_equals = true, num_args = 0..=1, default_missing_value = "5", value_parser = clap::value_parser!(u32).range(1..))]
     follow: Option<u32>,
     /// File with the source's password. Without a file, the variable EVENKEEL_SOURCE_PASSWORD can hold it.

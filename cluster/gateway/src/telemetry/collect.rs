@@ -42,6 +42,7 @@ impl<S: Service> Shared<S> {
             connection_count_max: self.limits().connection_count_max,
             wall_ms: clock::wall_ms(),
             uptime_us: now_us.saturating_sub(self.started_us),
+            started_ms: self.started_ms,
             push: self.push_figures(),
             script_bytes: self.scripts.borrow().size(),
             client_output_max,

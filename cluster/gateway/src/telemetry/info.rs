@@ -50,6 +50,7 @@ pub(crate) struct InfoData<'a> {
     pub(crate) connection_count_max: usize,
     pub(crate) wall_ms: u64,
     pub(crate) uptime_us: u64,
+    pub(crate) started_ms: u64,
     /// The largest output buffer of any client, in bytes.
     pub(crate) client_output_max: usize,
     /// The largest query buffer of any client, in bytes.

@@ -72,3 +72,16 @@ impl Hangups {
         self.0.recv().await;
     }
 }
+
+/// Installs a handler for SIGUSR1, and returns a future that waits for that signal.
+///
+/// # Panics
+/// If the handler cannot be installed.
+#[doc(hidden)]
+pub fn user_signal() -> impl Future<Output = ()> {
+    let mut signals =
+        signal(SignalKind::user_defined1()).expect("failed to install the SIGUSR1 handler");
+    async move {
+        signals.recv().await;
+    }
+}

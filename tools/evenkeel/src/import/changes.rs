@@ -18,9 +18,16 @@ const KEY_OVERHEAD: usize = 64;
 
 pub(super) struct Changes(Arc<Mutex<State>>);
 
+/// What a server has reported. A report names no database.
+#[derive(Default)]
+pub(super) struct Reports {
+    pub(super) keys: BTreeSet<Bytes>,
+    pub(super) has_flush: bool,
+}
+
 #[derive(Default)]
 struct State {
-    keys: BTreeSet<Bytes>,
+    reports: Reports,
     size: usize,
     pong_count: u64,
     /// Why changes may have been missed.
@@ -48,11 +55,11 @@ impl Changes {
     }
 
     pub(super) fn len(&self) -> usize {
-        self.lock().keys.len()
+        self.lock().reports.keys.len()
     }
 
-    /// Removes and returns the keys of all writes before this call.
-    pub(super) fn take(&self) -> Result<BTreeSet<Bytes>, Failure> {
+    /// Removes and returns the reports of all writes before this call.
+    pub(super) fn take(&self) -> Result<Reports, Failure> {
         // One `PING` may be in flight, and reports are sent after the replies of the same round.
         let awaited = self.lock().pong_count + 3;
         loop {
@@ -62,7 +69,7 @@ impl Changes {
                 return Err(failure);
             } else if awaited <= state.pong_count {
                 state.size = 0;
-                return Ok(std::mem::take(&mut state.keys));
+                return Ok(std::mem::take(&mut state.reports));
             }
         }
     }
@@ -70,19 +77,21 @@ impl Changes {
     fn read_until_pong(&self, link: &mut Link) -> Result<(), Failure> {
         link.send([[&b"PING"[..]]])?;
         while let Reply::Push(mut parts) = link.receive()? {
-            let missed =
-                |what: &str| Failure::new(Exit::Unavailable, format!("{} {what}", link.name));
-            let Some(Reply::Array(keys)) = parts.pop() else { return Err(missed("was flushed")) };
             let mut state = self.lock();
+            let Some(Reply::Array(keys)) = parts.pop() else {
+                state.reports.has_flush = true;
+                continue;
+            };
             for key in keys {
                 if let Reply::Bulk(key) = key
-                    && state.keys.insert(key.clone())
+                    && state.reports.keys.insert(key.clone())
                 {
                     state.size += KEY_OVERHEAD + key.len();
                 }
             }
             if SIZE_MAX < state.size {
-                return Err(missed("has changed too many keys to remember"));
+                let message = format!("{} has changed too many keys to remember", link.name);
+                return Err(Failure::new(Exit::Unavailable, message));
             }
         }
         self.lock().pong_count += 1;

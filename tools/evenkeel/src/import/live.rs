@@ -1,8 +1,11 @@
 //! Reads running servers with `SCAN` and `DUMP`, which managed services allow, unlike replication.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{DefaultHasher, Hasher};
+use std::io::{self, Read};
 
 use bytes::Bytes;
+use evenkeel_node::command::restore::TRANSFER_PREFIX;
 use evenkeel_node::command::scan;
 use evenkeel_rdb::{Event, Key, Kind, Visitor, read_dump};
 use evenkeel_runtime::clock;
@@ -45,6 +48,20 @@ pub(super) struct Database<'a> {
     link: Link,
     used_us: u64,
 }
+
+/// What was read of a key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct KeyCopy {
+    pub(super) digest: u64,
+    /// In seconds, because an old server gives only the remaining time.
+    pub(super) expires_at_s: Option<u64>,
+}
+
+/// The keys that were read, each with its copy unless it is gone.
+pub(super) type Copies = Vec<(Bytes, Option<KeyCopy>)>;
+
+/// Hashes the bytes that are read through it.
+struct Hashing<'a>(&'a mut dyn Read, &'a mut DefaultHasher);
 
 /// The fields of `INFO`.
 #[derive(Clone)]
@@ -152,6 +169,15 @@ impl Info {
         self.get("server_name") == "evenkeel"
     }
 
+    /// Returns the number of a database's keys that have no TTL.
+    pub(super) fn lasting_count(&self, database: u64) -> u64 {
+        let fields = self.get(&format!("db{database}")).split(',');
+        let number = |name| {
+            fields.clone().find_map(|it| it.strip_prefix(name)?.parse().ok()).unwrap_or(0_u64)
+        };
+        number("keys=").saturating_sub(number("expires="))
+    }
+
     pub(super) fn sizes(&self) -> Sizes {
         Sizes::from_iter(self.0.iter().filter_map(|(name, value)| {
             let count = value.strip_prefix("keys=")?.split(',').next()?.parse().ok()?;
@@ -255,37 +281,50 @@ impl<'a> Database<'a> {
         }
     }
 
+    /// Removes the keys that do not exist.
+    pub(super) fn retain_existing(&mut self, keys: &mut BTreeSet<Bytes>) -> Result<(), Failure> {
+        let link = self.link()?;
+        link.send(keys.iter().map(|key| [&b"EXISTS"[..], key]))?;
+        for key in keys.clone() {
+            if link.receive()? != Reply::Integer(1) {
+                keys.remove(&key);
+            }
+        }
+        Ok(())
+    }
+
     /// Reads those of the keys that `is_wanted` accepts, given their size in bytes.
     pub(super) fn read_sized(
         &mut self,
         keys: &[Bytes],
         mut is_wanted: impl FnMut(&Bytes, i64) -> bool,
         visitor: &mut impl Visitor,
-    ) -> Result<(), Failure> {
+    ) -> Result<Copies, Failure> {
         let link = self.link()?;
         link.send(keys.iter().map(|key| [&b"MEMORY"[..], b"USAGE", key]))?;
         let sizes: Vec<Reply> = keys.iter().map(|_| link.receive()).collect::<Result<_, _>>()?;
-        let (mut requested, mut total) = (Vec::new(), 0);
+        let (mut requested, mut total, mut copies) = (Vec::new(), 0, Vec::new());
         for (key, size) in keys.iter().zip(sizes) {
             let size = match size {
                 Reply::Integer(size) => size,
                 Reply::Null => 0,
                 _ => ASSUMED_SIZE,
             };
-            if is_wanted(key, size) {
+            if !key.starts_with(TRANSFER_PREFIX) && is_wanted(key, size) {
                 requested.push(key.clone());
                 total += size.clamp(0, REQUESTED_SIZE_MAX);
             }
             if REQUESTED_SIZE_MAX <= total {
-                self.read_keys(&std::mem::take(&mut requested), visitor)?;
+                copies.extend(self.read_keys(&std::mem::take(&mut requested), visitor)?);
                 total = 0;
             }
         }
-        self.read_keys(&requested, visitor)
+        copies.extend(self.read_keys(&requested, visitor)?);
+        Ok(copies)
     }
 
     /// A key that is gone counts as expired.
-    fn read_keys(&mut self, keys: &[Bytes], visitor: &mut impl Visitor) -> Result<(), Failure> {
+    fn read_keys(&mut self, keys: &[Bytes], visitor: &mut impl Visitor) -> Result<Copies, Failure> {
         let major =
             self.info.get("redis_version").split('.').next().and_then(|it| it.parse::<u32>().ok());
         let (database, link) = (self.number, self.link()?);
@@ -295,6 +334,7 @@ impl<'a> Database<'a> {
         link.send(
             keys.iter().flat_map(|key| [expiry_command, "DUMP"].map(|name| [name.as_bytes(), key])),
         )?;
+        let mut copies = Vec::with_capacity(keys.len());
         for name in keys {
             let expires_at_ms = match link.receive()? {
                 Reply::Integer(-1) => None,
@@ -302,17 +342,36 @@ impl<'a> Database<'a> {
                 Reply::Error(text) => return Err(link.refusal(&text)),
                 _ => return Err(link.unexpected(expiry_command)),
             };
-            let key = |expires_at_ms| Key::new(database, name.to_vec(), expires_at_ms);
-            match link.receive_bulk(|payload| read_dump(payload, key(expires_at_ms), visitor))? {
-                None => (),
+            let (key, mut hasher) = (
+                |expires_at_ms| Key::new(database, name.to_vec(), expires_at_ms),
+                DefaultHasher::new(),
+            );
+            let read = |payload: &mut dyn Read| {
+                read_dump(Hashing(payload, &mut hasher), key(expires_at_ms), visitor)
+            };
+            let copy = match link.receive_bulk(read)? {
+                None => Some(KeyCopy {
+                    digest: hasher.finish(),
+                    expires_at_s: expires_at_ms.map(|ms| ms / 1000),
+                }),
                 Some(Reply::Null) => {
                     let _ = [Event::Begin(key(Some(0)), Kind::String), Event::End]
                         .map(|it| visitor.visit(it));
+                    None
                 }
                 Some(Reply::Error(text)) => return Err(link.refusal(&text)),
                 Some(_) => return Err(link.unexpected("DUMP")),
-            }
+            };
+            copies.push((name.clone(), copy));
         }
-        Ok(())
+        Ok(copies)
+    }
+}
+
+impl Read for Hashing<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let size = self.0.read(buffer)?;
+        self.1.write(&buffer[..size]);
+        Ok(size)
     }
 }

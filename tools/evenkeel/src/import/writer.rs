@@ -135,7 +135,10 @@ impl Writer {
             }
             Work::Backlog(text) if report.backlog.is_none() => {
                 self.progress
-                    .note(&format!("all keys are copied; {text}; stop the writers to finish"));
+                    .note(&format!(
+                        "all keys are copied; {text}; stop the writers to finish, or run `kill -USR1 {}` to finish now",
+                        std::process::id()
+                    ));
                 report.backlog = Some(text);
             }
             Work::Backlog(text) => report.backlog = Some(text),

@@ -68,6 +68,7 @@ fn show_with(sections: &[&str], conditions: &[Condition]) -> String {
         connection_count_max: 100,
         wall_ms: 1_700_000_000_000,
         uptime_us: 61_000_000,
+        started_ms: 1_699_999_939_000,
         client_output_max: 0,
         script_bytes: 0,
         push: PushFigures::default(),

@@ -86,7 +86,7 @@ pub(super) const PERSISTENCE: &[Figure] = &[
     field("async_loading", Number(|it| (0 < it.status.shards_loading).into())),
     field("rdb_changes_since_last_save", Constant("0")),
     field("rdb_bgsave_in_progress", Constant("0")),
-    field("rdb_last_save_time", Number(|it| (it.wall_ms / 1000).saturating_sub(it.uptime_us / 1_000_000))),
+    field("rdb_last_save_time", Number(|it| it.started_ms / 1000)),
     field("rdb_last_bgsave_status", Constant("ok")),
     field("rdb_last_bgsave_time_sec", Constant("-1")),
     field("rdb_current_bgsave_time_sec", Constant("-1")),
