@@ -15,6 +15,7 @@ use crate::reports::text::{describe, word};
 use crate::simulation::{World, host_name, world};
 use crate::workloads::commands::convert;
 use crate::workloads::keyspaces::probe::{self, Probe};
+use crate::workloads::keyspaces::transfers;
 use crate::workloads::requests::{Command, KEY_COUNT, KeyNames};
 
 const ORACLE: &str = "audit";
@@ -188,6 +189,9 @@ async fn ask(probe: &mut Probe<'_>, commands: &[Command]) -> Checked<Vec<Reply>>
 }
 
 fn read_all(key: &[u8], kind: &Reply) -> Command {
+    if transfers::is_bitmap(key) {
+        return command("BITCOUNT _ 1 -1", key); // It does not fit into a reply.
+    }
     history::read_all(key, &convert(kind)).unwrap_or_else(|| command("TYPE _", key))
 }
 

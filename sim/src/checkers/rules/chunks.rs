@@ -13,6 +13,8 @@ const PREFIX: &[u8] = b"\xff\x00\xc7\x1e\x93\xb5\x68\xd2";
 const TAG_SIZE: usize = 4;
 /// Stands for the chunk without a number that a copy in progress has.
 const SENTINEL: u64 = u64::MAX;
+/// The root of a larger string names directories instead of chunks.
+const DENSE_SIZE_MAX: u64 = 8 << 20;
 
 #[derive(Default)]
 pub(super) struct Chunks {
@@ -137,9 +139,13 @@ impl Value {
             1..=3 => (3, 1),
             _ => (3, 2),
         };
-        (0..field_count).for_each(|_| _ = number(rest));
+        let fields = Vec::from_iter((0..field_count).map(|_| number(rest)));
         while tree_count == 0 && !rest.is_empty() {
-            found.insert(number(rest));
+            if fields[1] <= DENSE_SIZE_MAX {
+                found.insert(number(rest));
+            } else {
+                self.visit_subtree(rest, 1, &mut found);
+            }
         }
         for _ in 0..tree_count {
             let height = number(rest);

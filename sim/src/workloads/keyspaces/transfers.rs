@@ -27,6 +27,11 @@ pub(crate) struct Client {
     checked_count: u64,
 }
 
+/// Returns whether a key is one of the workload's sparse bitmaps.
+pub(crate) fn is_bitmap(key: &[u8]) -> bool {
+    key.strip_prefix(PREFIX.as_bytes()).is_some_and(|name| name.starts_with(b"bitmap"))
+}
+
 impl NamedClient for Client {
     const WORKLOAD: NamedWorkload = NamedWorkload::Transfers;
     const THINK_US: u64 = 60_000;
