@@ -78,3 +78,22 @@ const _: () = {
     assert!(SEGMENT_SIZE_MIN <= SEGMENT_SIZE_DEFAULT && SEGMENT_SIZE_DEFAULT <= SEGMENT_SIZE_MAX);
     assert!(SEGMENT_SIZE_MAX <= u32::MAX as u64);
 };
+
+/// Approximate number of segments in a size-limited log. A few segments are always open or
+/// reserved, so smaller segments leave more of the limit for garbage to accumulate before
+/// compaction.
+#[doc(hidden)]
+pub const LOG_SEGMENT_COUNT: u64 = 256;
+
+/// Returns a segment size that divides a disk limit into about `count` segments. Space is
+/// reclaimed a segment at a time, so a small disk needs small segments.
+#[doc(hidden)]
+pub fn segment_size_for(disk_bytes_max: u64, count: u64) -> u64 {
+    // One chunk can be up to half of this.
+    const SMALLEST: u64 = 4 << 20;
+    if disk_bytes_max == 0 {
+        return SEGMENT_SIZE_AUTO;
+    }
+    let power = 1 << (disk_bytes_max / count).max(1).ilog2();
+    power.clamp(SMALLEST, crate::Options::default().segment_size)
+}

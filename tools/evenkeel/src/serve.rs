@@ -16,6 +16,7 @@ use evenkeel_engine::EngineError;
 use evenkeel_engine::disk::{open_disk, open_disk_with};
 use evenkeel_engine::flash::{self, discard};
 use evenkeel_engine::keys::Encryption;
+use evenkeel_engine::limits::{LOG_SEGMENT_COUNT, segment_size_for};
 use evenkeel_gateway::gateway::{Gateway, GatewayConfig};
 use evenkeel_gateway::limits::Limits;
 use evenkeel_node::api::SHARED_NAME;
@@ -62,16 +63,10 @@ const DECLARATION_WAIT_MAX: Duration = Duration::from_secs(10);
 /// How long a node with saved keys of local keyspaces keeps its client ports closed until it has a quorum.
 const CONFIRMATION_WAIT_MAX: Duration = Duration::from_secs(10);
 
-/// Approximate number of segments in a size-limited log. A few segments are always open or
-/// reserved, so smaller segments leave more of the limit for garbage to accumulate before
-/// compaction.
-const LOG_SEGMENT_COUNT: u64 = 256;
 /// Approximate number of segments in the disk tier of the `cache` keyspace.
 const CACHE_SEGMENT_COUNT: u64 = 64;
 /// Subdirectory of the data directory that holds the disk tier of the `cache` keyspace.
 const CACHE_DIR: &str = "cache";
-/// Smallest segment size, in bytes. One chunk can be up to half of this.
-const SEGMENT_SIZE_MIN: u64 = 4 << 20;
 
 /// Runs a node until it receives a termination signal.
 pub(crate) fn run(arguments: &ServeArguments) -> Result<(), Failure> {
@@ -343,7 +338,7 @@ fn cache_disk(
     let disk = disk.map_err(|error| cache_failure(&path, &error))?;
     let options = flash::Options {
         size_max,
-        segment_size: segment_size(size_max, CACHE_SEGMENT_COUNT),
+        segment_size: segment_size_for(size_max, CACHE_SEGMENT_COUNT),
         write_rate_max: config.keyspaces.cache.disk_write_rate_max.0,
         ring: random_u64(),
         boot: boot(),
@@ -398,7 +393,7 @@ fn node_config(config: &Config, encryption: Option<Encryption>) -> NodeConfig {
         engine: evenkeel_engine::Options {
             serve_with_holes: config.storage.serve_with_holes,
             log_size_max: config.storage.disk_bytes_max.0,
-            segment_size: segment_size(config.storage.disk_bytes_max.0, LOG_SEGMENT_COUNT),
+            segment_size: segment_size_for(config.storage.disk_bytes_max.0, LOG_SEGMENT_COUNT),
             compress: config.storage.compression == Compression::Lz4,
             encryption,
             ..Default::default()
@@ -409,18 +404,6 @@ fn node_config(config: &Config, encryption: Option<Encryption>) -> NodeConfig {
         history_max: evenkeel_runtime::memory::scaled(HISTORY_MAX),
         retained_max: RETAINED_MAX,
     }
-}
-
-/// Returns a segment size that divides the disk limit into about `count` segments. Space is
-/// reclaimed a segment at a time, so a small disk needs small segments.
-fn segment_size(disk_bytes_max: u64, count: u64) -> u64 {
-    let default_size = evenkeel_engine::Options::default().segment_size;
-    if disk_bytes_max == 0 {
-        return evenkeel_engine::limits::SEGMENT_SIZE_AUTO;
-    }
-    let share = (disk_bytes_max / count).max(1);
-    let power = 1 << share.ilog2();
-    power.clamp(SEGMENT_SIZE_MIN, default_size)
 }
 
 fn gateway_config(config: &Config) -> GatewayConfig {

@@ -116,6 +116,9 @@ pub struct StartOptions {
     /// Without it, the in-memory keyspaces start empty.
     #[doc(hidden)]
     pub warm_restart: Option<WarmRestartOptions>,
+    /// The node opens no socket. It does not start if its cluster has other members, or if its log is corrupt.
+    #[doc(hidden)]
+    pub is_alone: bool,
 }
 
 /// How a node keeps its in-memory keyspaces through a planned restart.

@@ -46,6 +46,20 @@ pub(super) struct StartupState {
     damaged: Vec<DamagedRange>,
 }
 
+impl StartupState {
+    /// Fails if the node would need peers.
+    fn check_alone(&self) -> Result<(), NodeError> {
+        if let count @ 2.. = self.map.nodes().len() {
+            let problem = format!("the data directory is one node of a cluster of {count}");
+            return Err(NodeError::Config { problem });
+        }
+        match self.damaged.first().cloned() {
+            Some(first) => Err(EngineError::Damaged { first, count: self.damaged.len() }.into()),
+            None => Ok(()),
+        }
+    }
+}
+
 impl Node {
     /// Starts a node: recovers its state from the disk, or bootstraps if the disk is empty.
     ///
@@ -81,14 +95,16 @@ impl Node {
     ) -> Result<Rc<Node>, NodeError> {
         validate_config(&config)?;
         options.profile.validate().map_err(|it| NodeError::Config { problem: it.to_string() })?;
-        let listener = TcpListener::bind(config.listen_peer)
-            .await
-            .map_err(|source| NodeError::Listen { address: config.listen_peer, source })?;
         let cluster = config.cluster.id;
         let me = NodeIdentity { cluster, replica: ReplicaId(0), name: config.name.clone() };
         let security = Security::new(options.peer_security);
         let listener_state = Rc::new(ListenerState::new(me, security.clone()));
-        drop(runtime::spawn(run_listener(Rc::clone(&listener_state), listener)));
+        if !options.is_alone {
+            let listener = TcpListener::bind(config.listen_peer)
+                .await
+                .map_err(|source| NodeError::Listen { address: config.listen_peer, source })?;
+            drop(runtime::spawn(run_listener(Rc::clone(&listener_state), listener)));
+        }
 
         let pool_bytes = options.memory_pool_bytes.filter(|_| config.default_memory_bytes == 0);
         let mut store = new_store(
@@ -111,6 +127,9 @@ impl Node {
         } else {
             recover(&config, disk, &mut store).await?
         };
+        if options.is_alone {
+            startup_state.check_alone()?;
+        }
         let damaged = std::mem::take(&mut startup_state.damaged);
         let node = assemble(
             config,

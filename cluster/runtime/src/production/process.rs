@@ -1,5 +1,6 @@
 //! Signals, and process termination after a fatal error such as a disk failure.
 
+use std::cell::Cell;
 use std::convert::Infallible;
 use std::error::Error;
 
@@ -13,6 +14,31 @@ const EXIT_CODE: i32 = 70;
 /// The same code as for an invalid configuration. The supervisor should not restart the process.
 const EXIT_CODE_USAGE: i32 = 2;
 
+type FailureHandler = Box<dyn FnOnce(&str)>;
+
+thread_local! {
+    static FAILURE_HANDLER: Cell<Option<FailureHandler>> = const { Cell::new(None) };
+}
+
+/// From now on, a fatal error or a task's panic on this thread calls `handler` and stops only the thread, for ever.
+/// It is for a node within another program.
+#[doc(hidden)]
+pub fn contain_failures(handler: impl FnOnce(&str) + 'static) {
+    FAILURE_HANDLER.set(Some(Box::new(handler)));
+}
+
+/// Returns only if the thread does not contain its failures.
+pub(super) fn stop_thread_if_contained(reason: &str) {
+    if let Some(handler) = FAILURE_HANDLER.take() {
+        tracing::error!(%reason, "fatal error, stopping; the node will recover on restart");
+        handler(reason);
+        // Unwinding would run code on state that cannot be trusted.
+        loop {
+            std::thread::park();
+        }
+    }
+}
+
 /// Exits because the process's state can no longer be trusted. Nothing more is written. The
 /// supervisor is expected to restart the process, which then recovers.
 #[expect(clippy::unused_async, reason = "the simulated version waits here to be dropped")]
@@ -22,12 +48,14 @@ pub async fn fail(reason: &str) -> Infallible {
 
 /// Like `fail`, for synchronous code.
 pub fn fail_now(reason: String) -> ! {
+    stop_thread_if_contained(&reason);
     tracing::error!(%reason, "fatal error, exiting; the node will recover on restart");
     std::process::exit(EXIT_CODE)
 }
 
 /// Like `fail_now`, for errors that a restart cannot fix. An operator must intervene.
 pub fn give_up(reason: String) -> ! {
+    stop_thread_if_contained(&reason);
     tracing::error!(%reason, "fatal error, exiting; a restart will not fix it");
     std::process::exit(EXIT_CODE_USAGE)
 }

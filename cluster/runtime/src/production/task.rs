@@ -25,7 +25,36 @@ pub fn block_on<F: Future>(future: F) -> F::Output {
 /// it aborts the process in release builds (`panic = "abort"`), and otherwise propagates to the
 /// code that awaits the task.
 pub fn spawn<F: Future + 'static>(future: F) -> Task<F::Output> {
-    Task { handle: tokio::task::spawn_local(future) }
+    Task { handle: tokio::task::spawn_local(Watched { future }) }
+}
+
+pin_project_lite::pin_project! {
+    /// Reports a panic of its future, which tokio would only store in the task.
+    struct Watched<F> {
+        #[pin]
+        future: F,
+    }
+}
+
+/// It is dropped only by a panic.
+struct PanicGuard;
+
+impl<F: Future> Future for Watched<F> {
+    type Output = F::Output;
+
+    #[inline]
+    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<F::Output> {
+        let guard = PanicGuard;
+        let result = self.project().future.poll(context);
+        std::mem::forget(guard);
+        result
+    }
+}
+
+impl Drop for PanicGuard {
+    fn drop(&mut self) {
+        super::process::stop_thread_if_contained("a task has panicked");
+    }
 }
 
 /// Yields so that every other ready task can run once.

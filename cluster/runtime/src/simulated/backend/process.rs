@@ -42,3 +42,7 @@ pub fn give_up_with(error: impl Error + 'static) -> ! {
 pub async fn terminated() {
     poll_fn(|context| world().this_node().poll_terminated(context.waker())).await;
 }
+
+/// Has no effect, because a simulated failure ends only its own node.
+#[doc(hidden)]
+pub fn contain_failures(_handler: impl FnOnce(&str) + 'static) {}
