@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use clap::{Args, ValueEnum};
 
 use self::device::Raw;
+use self::embedded::Embedded;
 use self::fjall::Fjall;
 use self::foyer::Foyer;
 use self::log::Log;
@@ -23,6 +24,7 @@ use crate::target::ServerArguments;
 
 mod commits;
 mod device;
+mod embedded;
 mod fjall;
 mod foyer;
 mod log;
@@ -87,6 +89,8 @@ enum Name {
     Log,
     /// An Evenkeel node over its socket, including compaction and checkpoints.
     Node,
+    /// The crate `evenkeel-db` in this process, including compaction and checkpoints.
+    Db,
     /// fjall, an LSM tree.
     Fjall,
     /// redb, a copy-on-write B-tree.
@@ -116,8 +120,8 @@ trait Engine {
 
 pub(crate) fn run(arguments: &EnginesArguments) -> Result<(), BenchError> {
     let supported: &[Name] = match arguments.question {
-        Question::Commits => &[Name::Raw, Name::Log, Name::Node, Name::Fjall, Name::Redb],
-        Question::Overwrites => &[Name::Node, Name::Fjall, Name::Redb],
+        Question::Commits => &[Name::Raw, Name::Log, Name::Node, Name::Db, Name::Fjall, Name::Redb],
+        Question::Overwrites => &[Name::Node, Name::Db, Name::Fjall, Name::Redb],
         Question::Reads => &[Name::Log, Name::Fjall, Name::Redb, Name::Foyer],
     };
     if let Some(name) = arguments.engines.iter().find(|name| !supported.contains(name)) {
@@ -142,6 +146,7 @@ fn open(name: Name, arguments: &EnginesArguments) -> Result<Box<dyn Engine>, Ben
     Ok(match name {
         Name::Log => Box::new(Log::open(dir)?),
         Name::Node => Box::new(Node::start(&arguments.server)?),
+        Name::Db => Box::new(Embedded::open(dir)?),
         Name::Fjall => Box::new(Fjall::open(dir)?),
         Name::Redb => Box::new(Redb::open(dir)?),
         Name::Foyer => Box::new(Foyer::open(dir)?),

@@ -32,6 +32,7 @@ mod differential;
 mod disk_cache;
 mod disk_full;
 mod disk_tier;
+mod embedding;
 mod encryption;
 mod eviction;
 mod export;
