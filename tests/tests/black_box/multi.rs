@@ -78,9 +78,12 @@ fn commands_that_change_nothing_are_queued() {
         let found = format!("{:?}", client.ask("KEYS b"));
         exec(client, "KEYS b; RANDOMKEY; SCAN 0; DEL b", &found);
         let other = format!("SELECT {}", (number + 1) % 3);
-        for refused in
-            [&other, "SELECT x", "HELLO 3", "CLIENT REPLY OFF", "FLUSHDB", "DBSIZE; DEL b"]
-        {
+        let mut all_refused =
+            vec![other.as_str(), "SELECT x", "HELLO 3", "CLIENT REPLY OFF", "SCAN 0; DEL b"];
+        if name != "cache" {
+            all_refused.extend(["FLUSHDB", "DBSIZE; DEL b"]); // They need one shard.
+        }
+        for refused in all_refused {
             exec(client, &format!("DEL c; {refused}"), "EXECABORT");
         }
         check(client, "WATCH c", "OK");

@@ -203,12 +203,17 @@ fn settings_change_while_clients_are_connected() {
         server.connect().await.expect_reply("-ERR max number of clients reached|").await;
         client.check("CONFIG SET slowlog-log-slower-than 1000", "+OK|").await;
         client.check("SET slow:a 1", "+OK|").await;
-        client.check("SLOWLOG LEN", ":1|").await;
+        // On a busy machine, the `CONFIG SET` may be in the log too.
+        client.send_command("SLOWLOG GET 1").await;
+        client.send_command("PING").await;
+        client.skip_past("slow:a|").await;
+        client.skip_past("+PONG|").await;
         // Commands that complete immediately are logged too.
         client.check("CONFIG SET slowlog-log-slower-than 0", "+OK|").await;
+        client.check("SLOWLOG RESET", "+OK|").await;
         client.check("SET a 1", "+OK|").await;
         client.check("GET a", "$1|1|").await;
-        client.check("SLOWLOG LEN", ":4|").await;
+        client.check("SLOWLOG LEN", ":3|").await;
         client.check("CONFIG SET slowlog-max-len 0", "+OK|").await;
         client.check("SLOWLOG LEN", ":0|").await;
         client
