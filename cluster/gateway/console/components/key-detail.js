@@ -75,10 +75,13 @@ function itemActions(keyspace, item, after) {
   const canWrite = allowsKey("write", keyspace.name, item.key);
   if (!item.value && !item.collection && !hasConflict) return [];
   const type = item.collection?.type;
+  const isMultiMaster = keyspace.replication === "multi-master";
   return [
     canWrite &&
       type &&
-      button("Add element", () => after(addElement({ ...item, type })), { kind: "small" }),
+      button("Add element", () => after(addElement({ ...item, type, isMultiMaster })), {
+        kind: "small",
+      }),
     canWrite &&
       !type &&
       button(hasConflict ? "Merge" : "Edit", () => after(editKey(keyspace, item)), {
