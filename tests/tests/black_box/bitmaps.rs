@@ -13,12 +13,12 @@ fn work_past_a_limit_is_refused_and_changes_nothing() {
     let client = &mut node.connect();
     for keyspace in ["default", "cache", "shared"] {
         check(client, &format!("SELECT {keyspace}"), "OK");
-        check(client, "SETBIT {t}a 67108864 1", "maximum allowed size");
+        check(client, "SETBIT {t}a 4294967296 1", "out of range");
         check(client, "BITFIELD {t}a SET u8 0 1 SET u8 4294967295 1", "maximum allowed size");
         check(client, "SETBIT {t}a 8388607 1", "Integer(0)");
         check(client, "BITPOS {t}a 1", "Integer(8388607)");
         check(client, "GETBIT {t}a 4294967295", "Integer(0)");
-        check(client, &format!("BITOP OR {{t}}b{}", " {t}a".repeat(16)), "combine fewer keys");
+        check(client, &format!("BITOP OR {{t}}b{}", " {t}a".repeat(129)), "combine fewer keys");
         check(client, &format!("GETBIT {} 0", "k".repeat(4097)), "a key is 4097 bytes");
         for (read, count, error) in [("BITCOUNT", 257, "split it"), ("GET", 16, "fewer keys")] {
             check(client, "MULTI", "OK");

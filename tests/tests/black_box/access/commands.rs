@@ -95,17 +95,18 @@ const COMMANDS: [(&[&str], &str); 20] = [
         &["write"],
         "HEXPIRE c 9 FIELDS 1 f, HPEXPIRE c 9 FIELDS 1 f, HEXPIREAT c 9 FIELDS 1 f, \
          HPEXPIREAT c 9 FIELDS 1 f, HPERSIST c FIELDS 1 f, HPURGE c, \
-         RESTORE k 0 x, PFADD p e, GEOADD g 0 0 e",
+         HSETEX c FIELDS 1 f v, MSETEX 1 k v, RESTORE k 0 x, PFADD p e, GEOADD g 0 0 e",
     ),
     (
         &["read", "write"],
-        "PFMERGE p q, GEORADIUS g 0 0 1 m STORE d, \
+        "SET k v IFEQ v, HGETEX c PERSIST FIELDS 1 f, \
+         PFMERGE p q, GEORADIUS g 0 0 1 m STORE d, \
          GEORADIUSBYMEMBER g e 1 m STORE d, GEOSEARCHSTORE d g FROMLONLAT 0 0 BYRADIUS 1 m",
     ),
     (&["publish"], "PUBLISH c m, SPUBLISH c m"),
     (&["subscribe"], "SUBSCRIBE c, PSUBSCRIBE *, SSUBSCRIBE c"),
     (&["delete"], "DEL k, UNLINK k, VDEL k -, FLUSHDB"),
-    (&["read", "delete"], "GETDEL k"),
+    (&["read", "delete"], "GETDEL k, DELIFEQ k v, HGETDEL c FIELDS 1 f"),
     (&["read", "write", "delete"], "RENAME k l, RENAMENX k l"),
     (
         &["scan"],
