@@ -94,7 +94,7 @@ pub(super) const KEY_FLAGS: Table = &[
     ("RO access,RO access,OW update", "sort"),
     ("RM delete", "delifeq"),
     ("RW access", "hgetex pfcount"),
-    ("RW access delete", "blmpop blpop brpop bzmpop bzpopmax bzpopmin lmpop lpop rpop spop zmpop zpopmax \
+    ("RW access delete", "blmpop blpop brpop bzmpop bzpopmax bzpopmin hgetdel lmpop lpop rpop spop zmpop zpopmax \
         zpopmin"),
     ("RW access delete,OW insert", "renamenx"),
     ("RW access delete,OW update", "rename"),

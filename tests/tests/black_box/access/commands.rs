@@ -99,14 +99,14 @@ const COMMANDS: [(&[&str], &str); 20] = [
     ),
     (
         &["read", "write"],
-        "SET k v IFEQ v, HGETEX c PERSIST FIELDS 1 f, \
+        "SET k v IFEQ v, HGETEX c PERSIST FIELDS 1 f, HGETDEL c FIELDS 1 f, \
          PFMERGE p q, GEORADIUS g 0 0 1 m STORE d, \
          GEORADIUSBYMEMBER g e 1 m STORE d, GEOSEARCHSTORE d g FROMLONLAT 0 0 BYRADIUS 1 m",
     ),
     (&["publish"], "PUBLISH c m, SPUBLISH c m"),
     (&["subscribe"], "SUBSCRIBE c, PSUBSCRIBE *, SSUBSCRIBE c"),
     (&["delete"], "DEL k, UNLINK k, VDEL k -, FLUSHDB"),
-    (&["read", "delete"], "GETDEL k, DELIFEQ k v, HGETDEL c FIELDS 1 f"),
+    (&["read", "delete"], "GETDEL k, DELIFEQ k v"),
     (&["read", "write", "delete"], "RENAME k l, RENAMENX k l"),
     (
         &["scan"],
