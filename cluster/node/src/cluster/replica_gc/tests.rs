@@ -48,6 +48,10 @@ fn a_replica_that_has_discarded_its_data_knows_no_leader() {
             assert!(follower.groups.get(1).leader().is_some());
             follower.admin.drain_node(&follower.context.config().name).await.unwrap();
             wait_for_keys(0).await;
+            // The keys are deleted before the replica is reset.
+            while follower.groups.get(1).is_installing() {
+                runtime::sleep(Duration::from_millis(5)).await;
+            }
         };
         runtime::timeout(Duration::from_secs(20), drained).await.expect("the data is discarded");
         assert_eq!(follower.groups.get(1).leader(), None);
