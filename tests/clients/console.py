@@ -221,10 +221,10 @@ def pages_through_collections_and_deletes_them(page):
     click(page, "Close")
     click(detail, "Previous")
     expect(detail.get_by_role("status")).to_have_text("Page 1: 50 of 51 elements")
-    rows = {"c:hash": [MARKUP, r"\xff"], "c:set": [MARKUP], "c:zset": ["0", MARKUP, "-inf", "1", "a", "1.5"]}
+    rows = {"c:hash": [MARKUP, r"\xff", "None"], "c:set": [MARKUP], "c:zset": ["0", MARKUP, "-inf", "1", "a", "1.5"]}
     for key, cells in rows.items():
         expect(open_key(page, "default", key).locator("td:not(.buttons)")).to_have_text(cells)
-        expect(detail.locator("header button")).to_have_text(["Reload", "Add element", "Set TTL", "Delete"])
+        expect(detail.locator("header button")).to_have_text(["Reload", "Add element", "Set TTL", "Rename", "Delete"])
         click(detail, "Delete")
         submit(page, "Delete")
         assert not client.exists(key)
@@ -285,6 +285,94 @@ def creates_and_edits_every_type(page):
     assert client.httl("hash", "2")[0] > 0
 
 
+def shows_sets_and_removes_the_ttl_of_a_field(page):
+    client, dialog = connect(0), page.get_by_role("dialog")
+    client.hset("session", mapping={MARKUP: 1, "other": 2})
+    row = open_key(page, "default", "session").get_by_role("row", name="bold")
+    click(row, "TTL")
+    fill(dialog, "TTL", "2970")
+    submit(page, "Save")
+    expect(row.locator("td[data-label='TTL']")).to_have_text("2 d 1 h")
+    assert client.httl("session", "other") == [-1] and client.ttl("session") == -1
+    click(row, "TTL")
+    dialog.get_by_label("Expires").select_option("Never")
+    submit(page, "Save")
+    expect(row.locator("td[data-label='TTL']")).to_have_text("None")
+    click(row, "TTL")
+    fill(dialog, "TTL", "1")
+    client.hdel("session", MARKUP)
+    click(dialog, "Save")
+    expect(dialog).to_contain_text("no longer exists")
+    click(dialog, "Cancel")
+
+
+def renames_a_key_and_replaces_another_only_on_request(page):
+    client, dialog = connect(0), page.get_by_role("dialog")
+    client.rpush("name:old", "kept")
+    client.expire("name:old", 9000)
+    client.set(f"name:{MARKUP}", "taken")
+    listing = search(page, "name:")
+    listing.get_by_role("link", name="name:old").click()
+    click(page, "Rename")
+    fill(dialog, "New name", f"name:{MARKUP}")
+    click(dialog, "Rename")
+    expect(dialog).to_contain_text("nothing was renamed")
+    assert client.get(f"name:{MARKUP}") == "taken"
+    dialog.get_by_role("checkbox").check()
+    submit(page, "Rename")
+    expect(page.get_by_role("region", name="Selected key").get_by_role("heading")).to_have_text(f"name:{MARKUP}")
+    expect(listing.locator("td:nth-child(-n+2)")).to_have_text([f"name:{MARKUP}", "List"])
+    assert client.lrange(f"name:{MARKUP}", 0, -1) == ["kept"] and client.ttl(f"name:{MARKUP}") > 8000
+
+
+def shows_a_tree_of_prefixes_and_filters_by_type(page):
+    client, odd = connect(0), f"t:{MARKUP}*:"
+    client.mset(dict.fromkeys(["t:a:", "t:a:1", "t:a:deep:er:1", "t:a:deep:er:2", "t:b:only", odd + "1"], ""))
+    for key in ["t:a:set", odd + "2"]:
+        client.sadd(key, 1)
+    listing = search(page, "t:")
+    names = listing.locator("td[data-label='Key']")
+    page.get_by_label("View").select_option("Tree")
+    expect(names).to_have_text([odd, "t:a:", "t:b:only"])
+    expect(listing.locator("td[data-label='Size']")).to_have_text(["2 keys", "5 keys", "0 B"])
+    click(listing, "t:a:")
+    click(listing, "t:a:deep:er:")
+    deep = ["t:a:deep:er:", "t:a:deep:er:1", "t:a:deep:er:2"]
+    expect(names).to_have_text([odd, "t:a:", "t:a:", "t:a:1", *deep, "t:a:set", "t:b:only"])
+    expect(page.locator("main img, main b")).to_have_count(0)
+    listing.get_by_role("link", name=f"Search {odd}").click()
+    expect(names).to_have_text([odd + "1", odd + "2"])
+    search(page, "t:")
+    page.get_by_label("Type").select_option("Set")
+    page.reload()
+    expect(names).to_have_text([odd + "2", "t:a:set"])
+
+
+def delete_all(page, keyspace, result):
+    click(page, "Delete all")
+    fill(page, f"Type {keyspace} to confirm", keyspace)
+    submit(page, "Delete keys")
+    expect(page.get_by_text(result)).to_be_visible()
+
+
+def deletes_all_keys_of_a_type_or_a_pattern(page):
+    client = connect(0)
+    delete_all(page, "default", "Deleted 2 keys.")
+    assert len(client.keys("t:*")) == 6 and not client.exists("t:a:set")
+    client.mset({f"old:{number}:{end}": "" for number in range(600) for end in "ab"})
+    page.goto(f"{URL}/#/keys?keyspace=default&prefix=old:*:a")
+    expect(page.get_by_role("link", name=re.compile("^old:")).first).to_be_visible()
+    click(page, "Delete all")
+    fill(page, "Type default to confirm", "yes")
+    click(page, "Delete keys")
+    expect(page.get_by_role("dialog")).to_contain_text("nothing was deleted")
+    click(page, "Cancel")
+    delete_all(page, "default", "Deleted 600 keys.")
+    expect(page.get_by_text("No key matches")).to_be_visible()
+    assert sorted(client.keys("old:*")) == sorted(f"old:{number}:b" for number in range(600))
+    client.delete(*client.keys("old:*"))
+
+
 def searches_a_key_and_shows_consumer_groups_and_memory(page):
     client = redis.Redis("127.0.0.1", int(RESP_PORT), password=ADMIN_KEY)
     client.rpush("app:long:list", *(f"v{it}" for it in range(1200)))
@@ -326,6 +414,22 @@ def runs_commands(page):
         expect(page.locator("samp").first).to_contain_text(reply)
     page.keyboard.press("ArrowUp")
     expect(page.get_by_label("Command", exact=True)).to_have_value(line)
+
+
+def asks_before_a_flush(page):
+    api("PUT", key_path("cache", "flushed"), b"")
+    page.goto(f"{URL}/#/commands?keyspace=cache")
+    for line, name in [("'flushall' async", "all"), ("evenkeel keyspace drop shared", "shared"), ("FlushDb", "cache")]:
+        fill(page, "Command", line)
+        page.keyboard.press("Enter")
+        fill(page, f"Type {name} to confirm", name)
+        assert "value" in api("GET", key_path("cache", "flushed"))
+        if name == "cache":
+            submit(page, "Run command")
+        else:
+            click(page, "Cancel")
+        expect(page.locator("samp").first).to_have_text("OK" if name == "cache" else "(cancelled)")
+    assert api("GET", key_path("cache", "flushed"))["code"] == "not_found" and connect(0).exists("typed")
     visit(page, "Keys")
 
 
@@ -451,7 +555,12 @@ def resolves_siblings(page):
 
 
 def creates_and_edits_the_types_that_merge(page):
-    create_and_edit(page, connect(api("GET", "/keyspaces/carts")["number"]), ["hash", "set", "zset"])
+    client = connect(api("GET", "/keyspaces/carts")["number"])
+    create_and_edit(page, client, ["hash", "set", "zset"])
+    expect(page.get_by_role("button", name="Rename")).to_have_count(0)
+    expect(search(page, "*set").get_by_role("link")).to_have_text(["set", "zset"])
+    delete_all(page, "carts", "Deleted 2 keys.")
+    assert sorted(client.keys()) == ["cart", "hash"]
 
 
 def drops_a_keyspace_only_after_its_name_is_typed(page):
@@ -638,7 +747,7 @@ def gives_a_reader_no_admin_controls_and_signs_it_out_when_revoked(page):
     expect(page.get_by_role("link", name="Access")).to_have_count(0)
     controls = page.get_by_role(
         "button",
-        name=re.compile("Add|Alter|Create|Delete|Drain|Drop|Edit|Pause|Rebalance|Settings|TTL|Transfer"),
+        name=re.compile("Add|Alter|Create|Delete|Drain|Drop|Edit|Pause|Rebalance|Rename|Settings|TTL|Transfer"),
     )
     expect(value_of(open_key(page, "default", "greeting"))).to_have_text("theirs")
     expect(controls).to_have_count(0)
@@ -714,8 +823,13 @@ STEPS = [
     creates_a_binary_key,
     pages_through_collections_and_deletes_them,
     creates_and_edits_every_type,
+    shows_sets_and_removes_the_ttl_of_a_field,
+    renames_a_key_and_replaces_another_only_on_request,
+    shows_a_tree_of_prefixes_and_filters_by_type,
+    deletes_all_keys_of_a_type_or_a_pattern,
     searches_a_key_and_shows_consumer_groups_and_memory,
     runs_commands,
+    asks_before_a_flush,
     sorts_keys_across_pages_and_continues_a_paused_search,
     finds_keys_by_pattern_and_shows_their_ttl_and_size,
     works_behind_a_proxy_with_a_path_prefix_and_weak_entity_tags,

@@ -4,12 +4,12 @@
 /** @import { Collection, Found, Query } from "../lib/collections.js" */
 /** @import { After } from "./key-detail.js" */
 import { escapeKey } from "../lib/bytes.js";
-import { findElements } from "../lib/collections.js";
+import { findElements, hasFieldTtls } from "../lib/collections.js";
 import { h, patch, replace } from "../lib/dom.js";
-import { count, integer, size } from "../lib/format.js";
+import { count, integer, size, timeLeft } from "../lib/format.js";
 import { allowsKey } from "../lib/session.js";
 import { messageDialog } from "./dialog.js";
-import { deleteElement, editElement } from "./element-forms.js";
+import { deleteElement, editElement, editFieldTtl } from "./element-forms.js";
 import { field, input, select } from "./fields.js";
 import { table } from "./table.js";
 import { valueView } from "./value-view.js";
@@ -127,6 +127,8 @@ function elementTable(collection, elements, after) {
   const actions = (/** @type {Found} */ it) => [
     type !== "stream" &&
       button("Edit", () => after(editElement(collection, it)), { kind: "small" }),
+    hasFieldTtls(collection) &&
+      button("TTL", () => after(editFieldTtl(collection, it)), { kind: "small" }),
     button("Remove", () => after(deleteElement(collection, it)), { kind: "small" }),
   ];
   const hasFields = type === "hash" || type === "stream";
@@ -149,6 +151,11 @@ function elementTable(collection, elements, after) {
       hasFields && { title: "Field", cell: (it) => it.field && preview("Field", it.field) },
       { title, kind: "wide", cell: (it) => preview(title, it.value) },
       type === "zset" && { title: "Score", kind: "number", cell: (it) => it.score },
+      hasFieldTtls(collection) && {
+        title: "TTL",
+        kind: "number",
+        cell: (it) => it.element && timeLeft(it.element.expiresAtMs),
+      },
       allowsKey("write", keyspace, key) && {
         title: "Actions",
         kind: "buttons",

@@ -15,6 +15,7 @@ import { explain } from "../lib/api.js";
  *   otherwise.
  * @property {boolean} [isDangerous]
  * @property {boolean} [isWide]
+ * @property {() => void} [onClose] Called at once, even if `submit` is still running.
  */
 
 /**
@@ -22,7 +23,7 @@ import { explain } from "../lib/api.js";
  * @param {Form} options
  * @returns {Promise<boolean>}
  */
-export function formDialog({ title, content, action, submit, isDangerous, isWide }) {
+export function formDialog({ title, content, action, submit, isDangerous, isWide, onClose }) {
   const problem = h("div", { role: "alert" });
   const confirm = h("button", { class: isDangerous ? "danger" : "primary" }, action);
   const footer = h(
@@ -33,6 +34,7 @@ export function formDialog({ title, content, action, submit, isDangerous, isWide
   );
   const form = h("form", {}, h("div", { class: "dialog-body" }, ...content, problem), footer);
   const dialog = show(title, form, isWide);
+  if (onClose) dialog.addEventListener("close", onClose);
   let succeeded = Promise.resolve(false);
   const attempt = async () => {
     confirm.ariaDisabled = "true";

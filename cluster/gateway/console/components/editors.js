@@ -91,7 +91,7 @@ export function valueEditor(initial, rows = 10) {
 
 /**
  * `read` gives the TTL to send, or null for the keyspace's default.
- * @param {Keyspace} keyspace
+ * @param {Pick<Keyspace, "default_ttl_ms">} keyspace
  * @param {number | null} expiresAtMs
  */
 export function ttlEditor({ default_ttl_ms: defaultMs }, expiresAtMs, initial = "keep") {
@@ -121,6 +121,6 @@ export function ttlEditor({ default_ttl_ms: defaultMs }, expiresAtMs, initial = 
 export async function remainingTtl(expiresAtMs) {
   await synchronizeClock();
   const ttlMs = Math.round(expiresAtMs - now());
-  if (ttlMs < 1) throw new Error("the key has expired, so nothing was saved");
+  if (ttlMs < 1) throw new Error("the TTL has ended, so nothing was saved");
   return ttlMs;
 }

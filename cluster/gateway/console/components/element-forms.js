@@ -1,10 +1,11 @@
 // The dialogs that change an element. Each resolves to true if the page should read the key again.
 
+/** @import { Bytes } from "../lib/bytes.js" */
 /** @import { Collection, Found } from "../lib/collections.js" */
 import { escapeKey } from "../lib/bytes.js";
-import { insertElement, removeElement, replaceElement } from "../lib/collections.js";
+import { insertElement, removeElement, replaceElement, setFieldTtl } from "../lib/collections.js";
 import { h } from "../lib/dom.js";
-import { elementEditor, valueEditor } from "./editors.js";
+import { elementEditor, ttlEditor, valueEditor } from "./editors.js";
 import { field, input } from "./fields.js";
 import { change } from "./key-forms.js";
 
@@ -37,6 +38,21 @@ export function editElement(collection, old) {
     submit: async () =>
       replaceElement(collection, old, old.score ? score.value.trim() : editor.read()),
     isWide: true,
+  });
+}
+
+/**
+ * @param {Collection} collection
+ * @param {Found} old A field of a hash.
+ */
+export function editFieldTtl(collection, old) {
+  // A keyspace's default TTL applies only to keys.
+  const ttl = ttlEditor({ default_ttl_ms: 0 }, old.expiresAtMs ?? null, "after");
+  return change(collection, "The TTL was saved.", {
+    title: "Set the TTL of the field",
+    content: [nameOf(old), ttl.element],
+    action: "Save",
+    submit: async () => setFieldTtl(collection, /** @type {Bytes} */ (old.field), await ttl.read()),
   });
 }
 

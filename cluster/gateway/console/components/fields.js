@@ -51,6 +51,20 @@ export function input(attributes) {
 }
 
 /**
+ * Returns a field in which the user repeats a name. `check` throws unless it has that name.
+ * @param {string} name
+ * @param {string} participle What is not done without it, such as "deleted".
+ */
+export function confirmation(name, participle) {
+  const typed = input({ required: true });
+  const check = () => {
+    if (typed.value !== name)
+      throw new Error(`the text is not \`${name}\`, so nothing was ${participle}`);
+  };
+  return { element: field(`Type ${name} to confirm`, typed), check };
+}
+
+/**
  * @param {(string | [value: string, text: string])[]} options
  * @param {string | null} [selected]
  */

@@ -13,7 +13,7 @@ import { allowsKey } from "../lib/session.js";
 import { collectionView, firstPosition } from "./collection-view.js";
 import { consumerGroups } from "./consumer-groups.js";
 import { addElement } from "./element-forms.js";
-import { deleteKey, editKey, editTtl, keepSibling } from "./key-forms.js";
+import { deleteKey, editKey, editTtl, keepSibling, renameKey } from "./key-forms.js";
 import { valueView } from "./value-view.js";
 import { button, empty, errorNotice, loading, notice } from "./widgets.js";
 
@@ -23,8 +23,9 @@ import { button, empty, errorNotice, loading, notice } from "./widgets.js";
  * @param {AbortSignal} signal
  * @param {Keyspace} keyspace
  * @param {(item: Item) => void} onRead Called after each read, also if the key does not exist.
+ * @param {(old: Bytes, key: Bytes) => void} onRenamed
  */
-export function keyDetail(signal, keyspace, onRead) {
+export function keyDetail(signal, keyspace, onRead, onRenamed) {
   const element = h("section", { class: "card key-detail", "aria-label": "Selected key" });
   let stop = new AbortController();
   /** @type {(key: Bytes | null, takesFocus: boolean, position?: Position) => Promise<void>} */
@@ -54,7 +55,13 @@ export function keyDetail(signal, keyspace, onRead) {
     };
     try {
       const item = await readItem(keyspace.name, key, current);
-      replace(actions, reload, itemActions(keyspace, item, after));
+      const rename = async () => {
+        let renamed = /** @type {Bytes | null} */ (null);
+        const wasAttempted = await renameKey(item, (it) => (renamed = it));
+        if (renamed && !current.aborted) onRenamed(key, renamed);
+        else await after(Promise.resolve(wasAttempted));
+      };
+      replace(actions, reload, itemActions(keyspace, item, after, rename));
       replace(body, content(current, keyspace, item, after, position));
       onRead(item);
     } catch (error) {
@@ -69,10 +76,12 @@ export function keyDetail(signal, keyspace, onRead) {
  * @param {Keyspace} keyspace
  * @param {Item} item
  * @param {After} after
+ * @param {() => Promise<void>} rename
  */
-function itemActions(keyspace, item, after) {
+function itemActions(keyspace, item, after, rename) {
   const hasConflict = isInConflict(item);
   const canWrite = allowsKey("write", keyspace.name, item.key);
+  const canDelete = allowsKey("delete", keyspace.name, item.key);
   if (!item.value && !item.collection && !hasConflict) return [];
   const type = item.collection?.type;
   const isMultiMaster = keyspace.replication === "multi-master";
@@ -90,8 +99,8 @@ function itemActions(keyspace, item, after) {
     canWrite &&
       !hasConflict &&
       button("Set TTL", () => after(editTtl(keyspace, item)), { kind: "small" }),
-    allowsKey("delete", keyspace.name, item.key) &&
-      button("Delete", () => after(deleteKey(item)), { kind: "small destructive" }),
+    canWrite && canDelete && !isMultiMaster && button("Rename", rename, { kind: "small" }),
+    canDelete && button("Delete", () => after(deleteKey(item)), { kind: "small destructive" }),
   ];
 }
 

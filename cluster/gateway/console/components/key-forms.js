@@ -5,20 +5,20 @@
 /** @import { Item } from "../lib/keys.js" */
 /** @import { Form } from "./dialog.js" */
 import { hasStatus } from "../lib/api.js";
-import { escapeKey, parseKey } from "../lib/bytes.js";
+import { compareBytes, escapeKey, parseKey } from "../lib/bytes.js";
 import { createCollection } from "../lib/collections.js";
 import { run } from "../lib/commands.js";
 import { h, replace } from "../lib/dom.js";
 import { typeName } from "../lib/format.js";
-import { absentItem, deleteItem, readItem, writeItem } from "../lib/keys.js";
+import { TYPES, absentItem, deleteItem, readItem, writeItem } from "../lib/keys.js";
 import { allowsKey } from "../lib/session.js";
 import { formDialog } from "./dialog.js";
 import { elementEditor, remainingTtl, ttlEditor, valueEditor } from "./editors.js";
 import { field, input, select } from "./fields.js";
 import { toast } from "./widgets.js";
 
-const TYPES = ["string", "hash", "list", "set", "zset", "stream"];
 const MULTI_MASTER_TYPES = ["string", "hash", "set", "zset"];
+const KEY_HINT = "Write \\xff for a byte and \\\\ for a backslash.";
 const CONFLICT =
   "the key was changed or deleted after you opened it, so nothing was saved. " +
   "Close this dialog to see its current value";
@@ -62,12 +62,7 @@ export async function createKey(keyspace, initial, onCreated) {
       throw hasStatus(error, 412) ? exists : error;
     });
   };
-  const content = [
-    field("Key", name, "Write \\xff for a byte and \\\\ for a backslash."),
-    field("Type", type),
-    body,
-    ttl.element,
-  ];
+  const content = [field("Key", name, KEY_HINT), field("Type", type), body, ttl.element];
   if (
     await formDialog({
       title: `Create a key in ${keyspace.name}`,
@@ -123,6 +118,32 @@ export function editTtl(keyspace, item) {
     title: "Set the TTL",
     content: [ttl.element],
     action: "Save",
+    submit,
+  });
+}
+
+/**
+ * @param {Item} item
+ * @param {(key: Bytes) => void} onRenamed
+ */
+export function renameKey(item, onRenamed) {
+  const name = input({ required: true, class: "mono", value: escapeKey(item.key) });
+  const replaces = h("input", { type: "checkbox" });
+  const submit = async () => {
+    const key = parseKey(name.value);
+    if (compareBytes(key, item.key) === 0) throw new Error("the key already has this name");
+    const command = [replaces.checked ? "RENAME" : "RENAMENX", item.key, key];
+    if ((await run(item.keyspace, command)) === 0n)
+      throw new Error("a key of this name already exists, so nothing was renamed");
+    onRenamed(key);
+  };
+  return change(item, "The key was renamed.", {
+    title: "Rename the key",
+    content: [
+      field("New name", name, KEY_HINT),
+      h("div", { class: "checkboxes" }, h("label", {}, replaces, "Replace a key of that name")),
+    ],
+    action: "Rename",
     submit,
   });
 }

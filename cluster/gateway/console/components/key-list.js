@@ -2,25 +2,35 @@
 // order and over many requests, so the list sorts those found within a count and a time limit.
 
 /** @import { Bytes } from "../lib/bytes.js" */
+/** @import { TreeRow } from "../lib/key-tree.js" */
 /** @import { Entry, Item, Metadata } from "../lib/keys.js" */
+/** @import { Search } from "../lib/search.js" */
 import { compareBytes, escapeKey } from "../lib/bytes.js";
-import { now } from "../lib/clock.js";
 import { h, patch } from "../lib/dom.js";
-import { NONE, count, duration, size, typeName } from "../lib/format.js";
+import { NONE, count, size, timeLeft, typeName } from "../lib/format.js";
+import { treeRows } from "../lib/key-tree.js";
 import { listKeys } from "../lib/keys.js";
 import { parseSearch } from "../lib/search.js";
+import { allowsSomeKeys } from "../lib/session.js";
+import { deleteMatches } from "./bulk-forms.js";
+import { icon } from "./icons.js";
 import { paginate, table } from "./table.js";
-import { empty, errorNotice, loading } from "./widgets.js";
+import { button, empty, errorNotice, loading } from "./widgets.js";
 
 const PAGE_SIZE = 50;
 /** A search pauses when it has found this many more keys. */
 const SEARCH_KEY_COUNT = 500;
+const TREE_SEARCH_KEY_COUNT = 10_000;
 const SEARCH_MS_MAX = 10_000;
 const TTL_INTERVAL_MS = 1000;
+/** The style sheet has a class for each depth up to this. */
+const INDENT_COUNT_MAX = 5;
 
 export class KeyList {
-  #text = "";
   #search = parseSearch("");
+  #isTree = false;
+  /** @type {Set<string>} The prefixes of the tree whose keys are visible. */
+  #opened = new Set();
   /** @type {string | null} Where the search continues, or null at the end of the keyspace. */
   #next = null;
   /** @type {Entry[]} Sorted by key. */
@@ -35,26 +45,32 @@ export class KeyList {
   #signal;
   #keyspace;
   #href;
+  #onDeleted;
 
   element = h("section", { class: "card key-list", "aria-label": "Matching keys" });
 
   /**
    * @param {AbortSignal} signal
    * @param {string} keyspace
-   * @param {(key: string) => string} href
+   * @param {(key: string | null, prefix?: string) => string} href
+   * @param {() => void} onDeleted Called after a deletion of the matching keys.
    */
-  constructor(signal, keyspace, href) {
+  constructor(signal, keyspace, href, onDeleted) {
     this.#signal = signal;
     this.#keyspace = keyspace;
     this.#href = href;
+    this.#onDeleted = onDeleted;
     const timer = setInterval(() => this.#draw(), TTL_INTERVAL_MS);
     signal.addEventListener("abort", () => clearInterval(timer));
   }
 
-  /** @param {string} text A prefix or a pattern. */
-  search(text) {
-    this.#text = text;
-    this.#search = parseSearch(text);
+  /**
+   * @param {Search} search
+   * @param {boolean} isTree
+   */
+  search(search, isTree) {
+    this.#search = search;
+    this.#isTree = isTree;
     this.#next = "";
     this.#entries = [];
     this.#page = 0;
@@ -73,6 +89,12 @@ export class KeyList {
     this.#draw();
   }
 
+  /** @param {Bytes} key A key that the user has renamed. */
+  remove(key) {
+    this.#entries = this.#entries.filter((it) => compareBytes(it.key, key) !== 0);
+    this.#draw();
+  }
+
   /** @param {Item} item A key that was just read. Its row is updated or removed. */
   update(item) {
     const { key, collection } = item;
@@ -81,7 +103,8 @@ export class KeyList {
     if (index < 0) return;
     const { type, length } = collection ?? { type: "string", length: value?.length ?? 0 };
     const metadata = { type, length, expiresAtMs: collection?.expiresAtMs ?? expiresAtMs };
-    if (value || collection) this.#entries[index] = { key, metadata };
+    const matches = (value || collection) && (this.#search.type ?? type) === type;
+    if (matches) this.#entries[index] = { key, metadata };
     else this.#entries.splice(index, 1);
     this.#draw();
   }
@@ -98,7 +121,7 @@ export class KeyList {
     const running = new AbortController();
     const signal = AbortSignal.any([this.#signal, running.signal]);
     const deadline = performance.now() + SEARCH_MS_MAX;
-    const wanted = this.#entries.length + SEARCH_KEY_COUNT;
+    const wanted = this.#entries.length + (this.#isTree ? TREE_SEARCH_KEY_COUNT : SEARCH_KEY_COUNT);
     this.#running = running;
     this.#error = null;
     try {
@@ -130,44 +153,90 @@ export class KeyList {
       { type: "button", class: "small", onclick },
       running ? "Stop" : "Continue",
     );
-    const { rows, controls } = paginate(this.#entries, this.#page, PAGE_SIZE, (page) => {
+    const canDelete = this.#entries.length > 0 && allowsSomeKeys("delete", this.#keyspace);
+    const actions = h(
+      "div",
+      { class: "actions" },
+      isPartial && toggle,
+      canDelete && button("Delete all", () => this.#deleteMatches(), { kind: "small destructive" }),
+    );
+    const all = this.#isTree
+      ? treeRows(this.#entries, this.#search.prefix.length, this.#opened)
+      : this.#entries.map((entry) => ({ ...entry, depth: 0 }));
+    const { rows, controls } = paginate(all, this.#page, PAGE_SIZE, (page) => {
       this.#page = page;
       this.#draw();
     });
     patch(
       this.element,
-      h("header", {}, h("span", { class: "muted", role: "status" }, status), isPartial && toggle),
+      h("header", {}, h("span", { class: "muted", role: "status" }, status), actions),
       this.#error ? errorNotice(this.#error) : rows.length === 0 && this.#placeholder(),
       rows.length > 0 && h("div", { "data-key": this.#page }, this.#table(rows)),
       controls,
     );
   }
 
-  /** @param {Entry[]} entries */
-  #table(entries) {
-    const link = (/** @type {string} */ name) =>
-      h(
-        "a",
-        { href: this.#href(name), title: name, "aria-current": name === this.#selected && "true" },
-        name || h("em", {}, "empty key"),
-      );
+  /** @param {TreeRow[]} rows */
+  #table(rows) {
+    const named = rows.map((row) => ({ ...row, ...row.metadata, name: escapeKey(row.key) }));
     return table(
-      entries.map(({ key, metadata }) => ({ name: escapeKey(key), ...metadata })),
+      named,
       [
-        { title: "Key", kind: "wide", cell: (it) => link(it.name) },
-        { title: "Type", kind: "nowrap", cell: (it) => (it.type ? typeName(it.type) : NONE) },
-        { title: "TTL", kind: "number", cell: (it) => ttl(it.expiresAtMs) },
-        { title: "Size", kind: "number", cell: (it) => sizeOf(it) },
+        { title: "Key", kind: "wide", cell: (it) => this.#nameCell(it) },
+        {
+          title: "Type",
+          kind: "nowrap",
+          cell: (it) => (it.keyCount ? this.#searchLink(it) : it.type ? typeName(it.type) : NONE),
+        },
+        { title: "TTL", kind: "number", cell: (it) => !it.keyCount && timeLeft(it.expiresAtMs) },
+        {
+          title: "Size",
+          kind: "number",
+          cell: (it) => (it.keyCount ? count(it.keyCount, "key") : sizeOf(it)),
+        },
       ],
-      ({ name }) => ({ key: name, kind: name === this.#selected && "selected" }),
+      // A key may have the name of a prefix.
+      ({ name, keyCount }) => ({
+        key: `${keyCount ? "prefix" : "key"} ${name}`,
+        kind: !keyCount && name === this.#selected && "selected",
+      }),
     );
+  }
+
+  /** @param {TreeRow & {name: string}} row */
+  #nameCell({ name, depth, keyCount, isOpen }) {
+    const common = { title: name, class: `name depth-${Math.min(depth, INDENT_COUNT_MAX)}` };
+    if (!keyCount) {
+      const state = { href: this.#href(name), "aria-current": name === this.#selected && "true" };
+      return h("a", { ...common, ...state }, name || h("em", {}, "empty key"));
+    }
+    const onclick = () => {
+      if (!this.#opened.delete(name)) this.#opened.add(name);
+      this.#draw();
+    };
+    const state = { type: "button", "aria-expanded": String(isOpen), onclick };
+    return h("button", { ...common, ...state }, icon(isOpen ? "open" : "closed"), name);
+  }
+
+  /** @param {{name: string}} prefix */
+  #searchLink({ name }) {
+    // A pattern has further conditions, which a search for the prefix would drop.
+    if (this.#search.isPattern) return null;
+    const href = this.#href(null, name.replaceAll("*", "\\*"));
+    return h("a", { href, "aria-label": `Search ${name}` }, "Search");
+  }
+
+  async #deleteMatches() {
+    const found = { count: this.#entries.length, isComplete: this.#next === null };
+    this.#running?.abort();
+    if (await deleteMatches(this.#signal, this.#keyspace, this.#search, found)) this.#onDeleted();
   }
 
   #placeholder() {
     if (this.#running) return loading("Searching…");
     if (this.#next !== null)
       return empty("No match so far", "Continue to search the rest of the keyspace.");
-    if (this.#text === "") return empty("No keys");
+    if (this.#search.text === "" && this.#search.type === null) return empty("No keys");
     return empty("No key matches", "Enter a prefix or a pattern. Write \\* for a literal *.");
   }
 }
@@ -176,11 +245,4 @@ export class KeyList {
 function sizeOf({ type, length }) {
   if (length === undefined) return NONE;
   return type === "string" ? size(length) : count(length, "element");
-}
-
-/** @param {number | null | undefined} expiresAtMs Undefined if it is not known. */
-function ttl(expiresAtMs) {
-  if (expiresAtMs === undefined) return NONE;
-  if (expiresAtMs === null) return "None";
-  return expiresAtMs <= now() ? "Expired" : duration(expiresAtMs - now());
 }

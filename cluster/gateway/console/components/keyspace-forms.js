@@ -5,7 +5,16 @@ import { path, request } from "../lib/api.js";
 import { usesConsensus } from "../lib/cluster.js";
 import { h, replace } from "../lib/dom.js";
 import { formDialog } from "./dialog.js";
-import { SIZE_UNITS, TIME_UNITS, field, input, quantity, select, uniqueId } from "./fields.js";
+import {
+  SIZE_UNITS,
+  TIME_UNITS,
+  confirmation,
+  field,
+  input,
+  quantity,
+  select,
+  uniqueId,
+} from "./fields.js";
 import { notice, toast } from "./widgets.js";
 
 const MODES = {
@@ -130,17 +139,16 @@ export async function alterKeyspace(keyspace) {
 
 /** @param {Keyspace} keyspace */
 export async function dropKeyspace({ name }) {
-  const typed = input({ required: true });
+  const typed = confirmation(name, "dropped");
   const content = [
     notice(
       "bad",
       "This deletes the keyspace and all of its keys on every node. It cannot be undone.",
     ),
-    field(`Type ${name} to confirm`, typed),
+    typed.element,
   ];
   const submit = async () => {
-    if (typed.value !== name)
-      throw new Error(`the text is not \`${name}\`, so nothing was dropped`);
+    typed.check();
     await request("DELETE", path`/keyspaces/${name}`);
   };
   if (

@@ -4,7 +4,7 @@
 /** @import { Word } from "./commands.js" */
 /** @import { CollectionElement, Item } from "./keys.js" */
 import { escapeKey } from "./bytes.js";
-import { pairs, run } from "./commands.js";
+import { pairs, run, runInParts } from "./commands.js";
 
 const PAGE_SIZE = 50;
 /** A search reads this many elements at once, and pauses after this long. */
@@ -39,7 +39,7 @@ const REPLACE = {
 
 /**
  * @typedef {Pick<Item, "keyspace" | "key"> & {type: string, isMultiMaster: boolean}} Collection
- * @typedef {CollectionElement & {rank?: number}} Found
+ * @typedef {CollectionElement & {rank?: number, expiresAtMs?: number | null}} Found
  * @typedef {{text: string, isReversed: boolean}} Query
  * @typedef {{elements: Found[], next: string | null}} Page
  */
@@ -75,7 +75,41 @@ export async function findElements(collection, { text, isReversed }, start, sign
       count = Math.ceil(count / 8);
     }
   }
+  if (hasFieldTtls(collection)) await addExpiryTimes(collection, all.elements, signal);
   return all;
+}
+
+/** @param {Collection} collection */
+export function hasFieldTtls({ type, isMultiMaster }) {
+  return type === "hash" && !isMultiMaster;
+}
+
+/**
+ * The fields are worth showing without their TTLs, so an error leaves those unknown.
+ * @type {(it: Collection, elements: Found[], signal: AbortSignal) => Promise<void>}
+ */
+async function addExpiryTimes({ keyspace, key }, elements, signal) {
+  const fields = elements.map((it) => /** @type {Bytes} */ (it.field));
+  const commandsOf = (/** @type {Bytes[]} */ part) => [
+    ["HPEXPIRETIME", key, "FIELDS", part.length, ...part],
+  ];
+  const times = await runInParts(keyspace, fields, commandsOf, signal).catch(() => []);
+  signal.throwIfAborted();
+  times.flat().forEach((time, at) => {
+    // -1 stands for no TTL, and -2 for a field that no longer exists.
+    if (time !== -2n) elements[at].expiresAtMs = time === -1n ? null : Number(time);
+  });
+}
+
+/**
+ * @param {Collection} collection
+ * @param {Bytes} field
+ * @param {number | null} ttlMs Null removes the TTL.
+ */
+export async function setFieldTtl({ keyspace, key }, field, ttlMs) {
+  const command = ttlMs === null ? ["HPERSIST", key] : ["HPEXPIRE", key, ttlMs];
+  const [reply] = await run(keyspace, [...command, "FIELDS", 1, field]);
+  if (reply === -2n) throw new Error("the field no longer exists, so nothing was saved");
 }
 
 /** @type {(it: Collection, isReversed: boolean, start: string, count: number, signal: AbortSignal) => Promise<Page>} */

@@ -9,6 +9,10 @@ import { integer } from "./format.js";
 const SHOWN_COUNT_MAX = 2000;
 const SHOWN_SIZE_MAX = 32 * 1024;
 
+/** One request names at most this many keys or fields, with about this many bytes. */
+const PART_COUNT_MAX = 500;
+const PART_SIZE_MAX = 2 ** 20;
+
 /** @typedef {Bytes | string | number} Word */
 
 /**
@@ -34,6 +38,30 @@ export async function runAll(keyspace, commands, signal) {
  */
 export async function run(keyspace, words, signal) {
   const [reply] = await runAll(keyspace, [words], signal);
+  return checked(reply);
+}
+
+/**
+ * Runs commands for each part of a list of keys or fields, and throws the first error reply.
+ * @param {string} keyspace
+ * @param {Bytes[]} names
+ * @param {(part: Bytes[]) => Word[][]} commandsOf
+ * @param {AbortSignal} [signal]
+ */
+export async function runInParts(keyspace, names, commandsOf, signal) {
+  const replies = [];
+  for (let start = 0, end = 0; start < names.length; start = end) {
+    let size = 0;
+    while (end < names.length && end - start < PART_COUNT_MAX && size < PART_SIZE_MAX)
+      size += names[end++].length;
+    const commands = commandsOf(names.slice(start, end));
+    replies.push(...(await runAll(keyspace, commands, signal)).map(checked));
+  }
+  return replies;
+}
+
+/** @type {(reply: any) => any} */
+function checked(reply) {
   if (reply instanceof Error) throw new Error(reply.message.replace(/^ERR /, ""));
   return reply;
 }

@@ -1,5 +1,7 @@
 // Formats numbers, sizes and times.
 
+import { now } from "./clock.js";
+
 /** The text for a value that is not known. */
 export const NONE = "–";
 
@@ -62,6 +64,13 @@ export function duration(ms) {
     .slice(first, first + 2)
     .join(" ")
     .trim();
+}
+
+/** @param {number | null | undefined} expiresAtMs Undefined if it is not known. */
+export function timeLeft(expiresAtMs) {
+  if (expiresAtMs === undefined) return NONE;
+  if (expiresAtMs === null) return "None";
+  return expiresAtMs <= now() ? "Expired" : duration(expiresAtMs - now());
 }
 
 /**

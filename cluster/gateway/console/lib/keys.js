@@ -4,8 +4,10 @@
 /** @import { Search } from "./search.js" */
 import { ApiError, hasStatus, path, request, send } from "./api.js";
 import { bytesField, hexByte, toBase64, toBase64Url } from "./bytes.js";
-import { run } from "./commands.js";
+import { run, runInParts } from "./commands.js";
 import { allowsKey } from "./session.js";
+
+export const TYPES = ["string", "hash", "list", "set", "zset", "stream"];
 
 const LIST_LIMIT = 500;
 /** The node ends a page of metadata early if the values are large. This bounds what it reads. */
@@ -143,20 +145,56 @@ export async function deleteItem(item) {
 }
 
 /**
- * Returns the matching keys of one page, which may be none although more follow.
- *
- * The metadata takes a second listing, because that omits the keys which the user may not read, and
- * costs too much for a page without a match. If it fails, the entries have no metadata.
+ * Returns how many of the keys existed.
+ * @param {string} keyspace
+ * @param {Bytes[]} keys
+ */
+export async function deleteKeys(keyspace, keys) {
+  const counts = await runInParts(keyspace, keys, (part) => [["UNLINK", ...part]]).catch(
+    (error) => {
+      // In redirect mode, the keys of a command must share a hash slot.
+      if (!error.message.startsWith("CROSSSLOT")) throw error;
+      return runInParts(keyspace, keys, (part) => part.map((key) => ["UNLINK", key]));
+    },
+  );
+  return counts.reduce((sum, it) => sum + Number(it), 0);
+}
+
+/**
+ * Returns the matching keys of one page, which may be none although more follow. A key that the
+ * user may not read has no known type, and so matches only a search for every type.
  * @param {string} keyspace
  * @param {Search} search
  * @param {string} token Empty for the first page.
  * @param {AbortSignal} signal
  * @returns {Promise<{entries: Entry[], next: string | null}>}
  */
-export async function listKeys(keyspace, { prefix, matches }, token, signal) {
+export async function listKeys(keyspace, search, token, signal, wantsMetadata = true) {
+  const { prefix, matches, type } = search;
   const page = await listPage(keyspace, { prefix, token, hasMetadata: false }, signal);
   const entries = page.entries.filter(({ key }) => matches(key));
   const readable = entries.filter(({ key }) => allowsKey("read", keyspace, key));
+  if (wantsMetadata)
+    await addMetadata(keyspace, readable, { prefix, token, next: page.next }, signal);
+  if (type === null) return { entries, next: page.next };
+
+  const unknown = readable.filter((it) => !it.metadata).map((it) => it.key);
+  const typesOf = (/** @type {Bytes[]} */ part) => part.map((key) => ["TYPE", key]);
+  const types = await runInParts(keyspace, unknown, typesOf, signal);
+  const typeOf = new Map(unknown.map((key, at) => [key, types[at]]));
+  const typed = readable.filter((it) => (it.metadata?.type ?? typeOf.get(it.key)) === type);
+  return { entries: typed, next: page.next };
+}
+
+/**
+ * The metadata takes a second listing, because that omits the keys which the user may not read, and
+ * costs too much for a page without a match. If it fails, the entries have no metadata.
+ * @param {string} keyspace
+ * @param {Entry[]} readable
+ * @param {{prefix: Bytes, token: string, next: string | null}} page The page that listed them.
+ * @param {AbortSignal} signal
+ */
+async function addMetadata(keyspace, readable, { prefix, token, next }, signal) {
   const missing = new Map(readable.map((entry) => [toBase64(entry.key), entry]));
   try {
     for (let sent = 0; missing.size > 0 && sent < METADATA_REQUEST_COUNT_MAX; sent++) {
@@ -166,13 +204,12 @@ export async function listKeys(keyspace, { prefix, matches }, token, signal) {
         if (entry) entry.metadata = metadata;
         missing.delete(toBase64(key));
       }
-      if (part.next === null || part.next === page.next) break;
+      if (part.next === null || part.next === next) break;
       token = part.next;
     }
   } catch (error) {
     if (!(error instanceof ApiError)) throw error;
   }
-  return { entries, next: page.next };
 }
 
 /**

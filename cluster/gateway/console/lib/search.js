@@ -5,6 +5,9 @@ import { parseKey } from "./bytes.js";
 
 /**
  * @typedef {object} Search
+ * @property {string} text
+ * @property {boolean} isPattern
+ * @property {string | null} type As `TYPE` names it, or null for every type.
  * @property {Bytes} prefix Every matching key starts with it.
  * @property {(key: Bytes) => boolean} matches
  */
@@ -14,9 +17,10 @@ import { parseKey } from "./bytes.js";
 /**
  * Text with an unescaped `*` is a glob pattern, as in `SCAN MATCH`. Any other text is a prefix.
  * @param {string} text
+ * @param {string | null} [type]
  * @returns {Search}
  */
-export function parseSearch(text) {
+export function parseSearch(text, type = null) {
   const isPattern = text.replace(/\\./gs, "").includes("*");
   /** @type {Term[]} */
   const terms = isPattern ? parsePattern(text) : [...parseKey(text), "*"];
@@ -25,7 +29,13 @@ export function parseSearch(text) {
     if (typeof term !== "number") break;
     prefix.push(term);
   }
-  return { prefix: Uint8Array.from(prefix), matches: (key) => matches(terms, key) };
+  return {
+    text,
+    isPattern,
+    type,
+    prefix: Uint8Array.from(prefix),
+    matches: (key) => matches(terms, key),
+  };
 }
 
 /** @param {string} text */

@@ -1,6 +1,7 @@
 // A command line. Its history stays in the page, because commands may hold secrets.
 
 /** @import { Keyspace, Route } from "../types.js" */
+import { confirmCommand } from "../components/bulk-forms.js";
 import { field, input } from "../components/fields.js";
 import { keyspacePage } from "../components/keyspace-page.js";
 import { button } from "../components/widgets.js";
@@ -52,11 +53,8 @@ function commandLine(signal, { name }) {
     log.children.item(SHOWN_COUNT_MAX)?.remove();
     // Commands run in the order in which they were entered.
     previous = previous
-      .then(() => runAll(name, [parseLine(text)], signal))
-      .then(
-        ([reply]) => formatReply(reply),
-        (error) => `(error) ${explain(error)}`,
-      )
+      .then(() => execute(signal, name, text))
+      .catch((error) => `(error) ${explain(error)}`)
       .then((result) => replace(output, result));
   };
   line.onkeydown = (event) => {
@@ -67,4 +65,16 @@ function commandLine(signal, { name }) {
     line.value = history[position] ?? "";
   };
   return { element: h("div", { class: "page" }, form, log) };
+}
+
+/**
+ * Runs a line, and returns the text to show.
+ * @type {(signal: AbortSignal, keyspace: string, line: string) => Promise<string>}
+ */
+async function execute(signal, keyspace, line) {
+  signal.throwIfAborted();
+  const words = parseLine(line);
+  if (!(await confirmCommand(keyspace, words))) return "(cancelled)";
+  const [reply] = await runAll(keyspace, [words], signal);
+  return formatReply(reply);
 }

@@ -2,7 +2,7 @@
 
 /** @import { Keyspace, Route, View } from "../types.js" */
 /** @import { Bytes } from "../lib/bytes.js" */
-import { field, input } from "../components/fields.js";
+import { field, input, select } from "../components/fields.js";
 import { keyDetail } from "../components/key-detail.js";
 import { createKey } from "../components/key-forms.js";
 import { KeyList } from "../components/key-list.js";
@@ -10,9 +10,24 @@ import { keyspacePage } from "../components/keyspace-page.js";
 import { button, createButton } from "../components/widgets.js";
 import { escapeKey, parseKey } from "../lib/bytes.js";
 import { h } from "../lib/dom.js";
+import { typeName } from "../lib/format.js";
+import { TYPES } from "../lib/keys.js";
 import { link } from "../lib/route.js";
 import { parseSearch } from "../lib/search.js";
 import { allowsSomeKeys } from "../lib/session.js";
+
+/**
+ * What the URL's query says. An empty type stands for every type, and an empty view for the list.
+ * @typedef {{prefix: string, type: string, view: string, key: string | null}} Selection
+ */
+
+/** @type {[string, string][]} */
+const TYPE_OPTIONS = ["", ...TYPES].map((it) => [it, it ? typeName(it) : "All types"]);
+/** @type {[string, string][]} */
+const VIEW_OPTIONS = [
+  ["", "List"],
+  ["tree", "Tree"],
+];
 
 /**
  * @param {AbortSignal} signal
@@ -34,50 +49,91 @@ export function keysPage(signal, initial) {
  */
 function browser(signal, keyspace) {
   const { name } = keyspace;
-  /** @type {{prefix: string | undefined, key: string | null | undefined}} */
-  const shown = { prefix: undefined, key: undefined };
-  /** @type {(key: string | null, prefix?: string) => string} */
-  const href = (key, prefix = shown.prefix) =>
-    link("keys", { keyspace: name, prefix: prefix || null, key });
-  const list = new KeyList(signal, name, href);
-  const detail = keyDetail(signal, keyspace, (item) => list.update(item));
-  const open = (/** @type {string} */ key) => {
-    if (key === shown.key) detail.show(parseKey(key), true);
-    else location.hash = href(key);
-  };
-  const text = input({ type: "search", class: "mono" });
   const [canScan, canRead] = [allowsSomeKeys("scan", name), allowsSomeKeys("read", name)];
+  /** @type {Selection | null} */
+  let shown = null;
+  const hrefOf = (/** @type {Partial<Selection>} */ it) => linkTo(name, { ...shown, ...it });
+  const search = () => {
+    if (canScan && shown) list.search(parseSearch(shown.prefix, shown.type || null), !!shown.view);
+  };
+  const list = new KeyList(
+    signal,
+    name,
+    (key, prefix = shown?.prefix) => hrefOf({ key, prefix }),
+    () => {
+      search();
+      if (shown && shown.key !== null) detail.show(parseKey(shown.key), false);
+    },
+  );
+  const open = (/** @type {string} */ key) => {
+    if (key === shown?.key) detail.show(parseKey(key), true);
+    else location.hash = hrefOf({ key });
+  };
   const onCreated = (/** @type {Bytes} */ key) => {
     list.add(key);
     open(escapeKey(key));
   };
+  const detail = keyDetail(
+    signal,
+    keyspace,
+    (item) => list.update(item),
+    (old, key) => {
+      list.remove(old);
+      onCreated(key);
+    },
+  );
+  const text = input({ type: "search", class: "mono" });
+  const [type, view] = [select(TYPE_OPTIONS), select(VIEW_OPTIONS)];
   const typedPrefix = () => (canScan ? escapeKey(parseSearch(text.value).prefix) : text.value);
   const form = h(
     "form",
     { class: "card search", role: "search" },
     field(canScan ? "Key prefix or pattern" : "Key", text),
-    canScan && h("button", {}, "Search"),
+    canScan && [canRead && field("Type", type), field("View", view), h("button", {}, "Search")],
     canRead && button("Open exact key", () => open(escapeKey(parseKey(text.value)))),
     allowsSomeKeys("write", name) &&
       createButton("Create key", () => createKey(keyspace, typedPrefix(), onCreated)),
   );
+  type.onchange = view.onchange = () => form.requestSubmit();
   form.onsubmit = (event) => {
     event.preventDefault();
+    const typed = { prefix: text.value, type: type.value, view: view.value, key: null };
     if (!canScan) open(text.value);
-    else if (text.value === shown.prefix) list.search(text.value);
-    else location.hash = href(null, text.value);
+    else if (isSameSearch(typed, shown)) search();
+    else location.hash = hrefOf(typed);
   };
   const update = (/** @type {Route} */ { query }) => {
-    const [prefix, key, before] = [query.get("prefix") ?? "", query.get("key"), { ...shown }];
-    Object.assign(shown, { prefix, key });
-    if (prefix !== before.prefix) {
-      text.value = prefix;
-      if (canScan) list.search(prefix);
+    const [before, next] = [shown, selectionOf(query, canRead)];
+    shown = next;
+    if (!isSameSearch(next, before)) {
+      [text.value, type.value, view.value] = [next.prefix, next.type, next.view];
+      search();
     }
-    if (key !== before.key)
-      detail.show(key === null ? null : parseKey(key), before.key !== undefined);
-    list.select(key);
+    if (next.key !== before?.key)
+      detail.show(next.key === null ? null : parseKey(next.key), before !== null);
+    list.select(next.key);
   };
   const panes = h("div", { class: canScan && "panes" }, canScan && list.element, detail.element);
   return { element: h("div", { class: "page" }, form, panes), update };
+}
+
+/** @type {(keyspace: string, selection: Partial<Selection>) => string} */
+function linkTo(keyspace, { prefix, type, view, key = null }) {
+  const search = { prefix: prefix || null, type: type || null, view: view || null };
+  return link("keys", { keyspace, ...search, key });
+}
+
+/** @type {(query: URLSearchParams, canRead: boolean) => Selection} */
+function selectionOf(query, canRead) {
+  return {
+    prefix: query.get("prefix") ?? "",
+    type: TYPES.find((it) => canRead && it === query.get("type")) ?? "",
+    view: query.get("view") === "tree" ? "tree" : "",
+    key: query.get("key"),
+  };
+}
+
+/** @type {(a: Selection, b: Selection | null) => boolean} */
+function isSameSearch(a, b) {
+  return a.prefix === b?.prefix && a.type === b.type && a.view === b.view;
 }

@@ -7,9 +7,10 @@ import { keyspacePage } from "../components/keyspace-page.js";
 import { table } from "../components/table.js";
 import { button, card, errorNotice, usage } from "../components/widgets.js";
 import { escapeKey, parseKey } from "../lib/bytes.js";
-import { runAll } from "../lib/commands.js";
+import { runInParts } from "../lib/commands.js";
 import { h, patch } from "../lib/dom.js";
 import { count, integer, size } from "../lib/format.js";
+import { nextPrefix } from "../lib/key-tree.js";
 import { listPage } from "../lib/keys.js";
 import { link } from "../lib/route.js";
 import { allowsKey } from "../lib/session.js";
@@ -18,8 +19,6 @@ const ROW_COUNT = 20;
 /** Further prefixes are counted with the keys that have none. */
 const PREFIX_COUNT_MAX = 100_000;
 const RUN_MS_MAX = 10_000;
-const COMMAND_COUNT_MAX = 1000;
-const COLON = 58;
 
 /** @typedef {{name: string, bytes: number, keys: number}} Row */
 
@@ -53,27 +52,15 @@ class Analysis {
       signal,
     );
     const keys = page.entries.map((it) => it.key).filter((key) => allowsKey("read", keyspace, key));
-    /** @type {(bigint | null | Error)[]} */
-    const sizes = [];
-    while (sizes.length < keys.length) {
-      const part = keys.slice(sizes.length, sizes.length + COMMAND_COUNT_MAX);
-      sizes.push(
-        ...(await runAll(
-          keyspace,
-          part.map((key) => ["MEMORY", "USAGE", key]),
-          signal,
-        )),
-      );
-    }
-    const error = sizes.find((it) => it instanceof Error);
-    if (error) throw error;
+    const usageOf = (/** @type {Bytes[]} */ part) => part.map((key) => ["MEMORY", "USAGE", key]);
+    const sizes = await runInParts(keyspace, keys, usageOf, signal);
     keys.forEach((key, at) => sizes[at] !== null && this.#add(key, Number(sizes[at])));
     [this.largest, this.token] = [top(this.largest), page.next];
   }
 
   /** @type {(key: Bytes, bytes: number) => void} */
   #add(key, bytes) {
-    let name = escapeKey(key.subarray(0, key.indexOf(COLON, this.prefix.length) + 1));
+    let name = escapeKey(nextPrefix(key, this.prefix.length));
     if (PREFIX_COUNT_MAX <= this.prefixes.size && !this.prefixes.has(name)) name = "";
     const row = this.prefixes.get(name) ?? { name, bytes: 0, keys: 0 };
     this.prefixes.set(name, row);
