@@ -91,7 +91,7 @@ impl Db {
 
     /// Returns the selected keys with their values.
     ///
-    /// A scan is no snapshot. It returns each key that exists throughout exactly once, and may see a part of a batch
+    /// A scan is not a snapshot. It returns each key that exists throughout exactly once, and may see a part of a batch
     /// that is written meanwhile. It omits the collections and the strings of more than 8 MiB that a server has written.
     pub fn scan(&self, scan: Scan) -> Iter {
         Iter(self.0.scan(scan))

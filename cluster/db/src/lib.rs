@@ -29,6 +29,7 @@
 mod async_db;
 mod batch;
 mod db;
+mod directory;
 mod error;
 mod node;
 mod options;

@@ -7,10 +7,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use evenkeel_engine::disk::{DirectoryState, directory_state, open_disk};
 use evenkeel_node::api::{KEYSPACE_DEFAULT, PipelineOrder};
 use evenkeel_node::command::{OwnedInvocation, Statement};
-use evenkeel_node::config::{NodeConfig, StartOptions};
+use evenkeel_node::config::NodeConfig;
 use evenkeel_node::node::Node;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::reply::Reply;
@@ -19,7 +18,7 @@ use futures_util::StreamExt;
 use futures_util::future::{Either, FutureExt, Shared, select};
 use tokio::sync::Semaphore;
 
-use crate::{Error, ErrorKind, Options, Result};
+use crate::{Error, ErrorKind, Options, Result, directory};
 
 /// The node works on requests of this many units at once, and the others wait. A request is one unit, and one more for
 /// each `UNIT_SIZE` bytes.
@@ -143,19 +142,7 @@ fn run(
 
 /// Returns once every shard serves.
 async fn start(dir: &Path, config: NodeConfig) -> Result<Rc<Node>> {
-    if directory_state(dir, &[]).map_err(|error| Error::of_engine(&error))?
-        == DirectoryState::Foreign
-    {
-        let message =
-            format!("the directory {} is not empty, and holds no database", dir.display());
-        return Err(Error::new(ErrorKind::Incompatible, message));
-    }
-    let disk = open_disk(dir).map_err(|error| Error::of_engine(&error))?;
-    let mut options = StartOptions::default();
-    (options.is_alone, options.without_rebalancer) = (true, true);
-    let node = Node::start_with_options(config, disk, options)
-        .await
-        .map_err(|error| Error::of_start(&error))?;
+    let node = directory::start_node(dir, config).await?;
     loop {
         if let count @ 1.. = node.status().shards_in_repair {
             let message = format!(

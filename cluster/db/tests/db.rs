@@ -214,6 +214,22 @@ fn a_directory_with_other_or_corrupt_files_is_refused() {
 }
 
 #[test]
+fn a_directory_whose_first_open_was_interrupted_opens() {
+    let dir = TempDir::new("interrupted");
+    let marker = dir.0.join("CREATING");
+    std::fs::create_dir_all(&dir.0).unwrap();
+    std::fs::write(dir.0.join("SUPER"), [0; 8192]).unwrap();
+    assert_eq!(kind(Db::open(&dir.0)), ErrorKind::Corrupt, "it may have lost its data");
+    std::fs::write(&marker, "").unwrap();
+    Db::open(&dir.0).unwrap().put("k", "v").unwrap();
+    assert!(!marker.exists());
+
+    // The mark alone deletes nothing.
+    std::fs::write(&marker, "").unwrap();
+    assert_eq!(Db::open(&dir.0).unwrap().get("k").unwrap().unwrap(), b"v");
+}
+
+#[test]
 #[ignore = "ci"]
 fn a_full_disk_refuses_writes_until_keys_are_deleted() {
     let dir = TempDir::new("full");

@@ -1,0 +1,75 @@
+//! Starts the node in a directory, also if the first open of that directory was interrupted.
+//!
+//! **Invariant.** The file `CREATING` exists from before the first file of the log until the node has started. No
+//! write is accepted meanwhile, so a directory with that file and an unfinished log has never held data.
+
+use std::fs::{self, File};
+use std::io;
+use std::path::Path;
+use std::rc::Rc;
+
+use evenkeel_engine::disk::{DirectoryState, Disk, directory_state, open_disk};
+use evenkeel_engine::{AreaName, EngineError};
+use evenkeel_node::config::{NodeConfig, StartOptions};
+use evenkeel_node::error::NodeError;
+use evenkeel_node::node::Node;
+
+use crate::{Error, ErrorKind, Result};
+
+const CREATING: &str = "CREATING";
+
+pub(crate) async fn start_node(dir: &Path, config: NodeConfig) -> Result<Rc<Node>> {
+    let (marker, io_error) = (dir.join(CREATING), |source| io_error(dir, source));
+    let mut started = start_on(lock(dir)?, config.clone()).await;
+    if matches!(started, Err(NodeError::Abandoned)) {
+        let mut disk = lock(dir)?;
+        // With the lock held, because another process may have created the database meanwhile.
+        if marker.exists() {
+            for (area, _) in disk.areas().map_err(io_error)? {
+                fs::remove_file(dir.join(AreaName(area).to_string())).map_err(io_error)?;
+            }
+            drop(disk);
+            started = start_on(lock(dir)?, config).await;
+        }
+    }
+    let node = started.map_err(|error| Error::of_start(&error))?;
+    if marker.exists() {
+        fs::remove_file(marker).and_then(|()| flush_entries(dir)).map_err(io_error)?;
+    }
+    Ok(node)
+}
+
+/// Locks the directory, and marks it if it is empty.
+fn lock(dir: &Path) -> Result<Box<dyn Disk>> {
+    let disk = open_disk(dir).map_err(|error| Error::of_engine(&error))?;
+    match directory_state(dir, &[CREATING]).map_err(|error| Error::of_engine(&error))? {
+        DirectoryState::Evenkeel => (),
+        DirectoryState::Empty => {
+            let marked = File::create(dir.join(CREATING)).and_then(|_| flush_entries(dir));
+            marked.map_err(|source| io_error(dir, source))?;
+        }
+        DirectoryState::Foreign => {
+            let message =
+                format!("the directory {} is not empty, and holds no database", dir.display());
+            return Err(Error::new(ErrorKind::Incompatible, message));
+        }
+    }
+    Ok(disk)
+}
+
+async fn start_on(
+    disk: Box<dyn Disk>,
+    config: NodeConfig,
+) -> std::result::Result<Rc<Node>, NodeError> {
+    let mut options = StartOptions::default();
+    (options.is_alone, options.without_rebalancer) = (true, true);
+    Box::pin(Node::start_with_options(config, disk, options)).await
+}
+
+fn flush_entries(dir: &Path) -> io::Result<()> {
+    File::open(dir)?.sync_all()
+}
+
+fn io_error(dir: &Path, source: io::Error) -> Error {
+    Error::of_engine(&EngineError::Folder { path: dir.to_owned(), source })
+}
