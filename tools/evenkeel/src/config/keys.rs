@@ -2,6 +2,7 @@
 //! for misspelled names.
 
 use std::collections::BTreeMap;
+use std::sync::LazyLock;
 
 use evenkeel_node::api::KEYSPACE_NAMES;
 use yaml_serde::Value;
@@ -154,14 +155,16 @@ pub(super) fn get<'a>(root: &'a Value, path: &str) -> Option<&'a Value> {
 }
 
 /// Returns the defaults as one YAML mapping.
-pub(crate) fn defaults() -> Value {
-    yaml_serde::from_str(DEFAULT_TEXT).expect("default.yaml is valid YAML")
+pub(crate) fn defaults() -> &'static Value {
+    static DEFAULTS: LazyLock<Value> =
+        LazyLock::new(|| yaml_serde::from_str(DEFAULT_TEXT).expect("default.yaml is valid YAML"));
+    &DEFAULTS
 }
 
 /// Returns every key as `section.key`, in the order of the default file.
 pub(crate) fn paths() -> Vec<String> {
     let mut settings = Vec::new();
-    flatten("the defaults", "", &defaults(), &mut settings);
+    flatten("the defaults", "", defaults(), &mut settings);
     settings.into_iter().map(|setting| setting.key).collect()
 }
 
@@ -218,7 +221,7 @@ fn flatten(origin: &str, prefix: &str, value: &Value, settings: &mut Vec<Overrid
 }
 
 fn is_section(path: &str) -> bool {
-    get(&defaults(), path).is_some_and(Value::is_mapping)
+    get(defaults(), path).is_some_and(Value::is_mapping)
 }
 
 fn unknown(setting: &Override) -> ConfigError {
