@@ -362,6 +362,9 @@ def deletes_all_keys_of_a_type_or_a_pattern(page):
     client.mset({f"old:{number}:{end}": "" for number in range(600) for end in "ab"})
     page.goto(f"{URL}/#/keys?keyspace=default&prefix=old:*:a")
     expect(page.get_by_role("link", name=re.compile("^old:")).first).to_be_visible()
+    fill(page, "Key prefix or pattern", "old:1:a")
+    expect(page.get_by_role("button", name="Delete all")).to_have_count(0)
+    fill(page, "Key prefix or pattern", "old:*:a")
     click(page, "Delete all")
     fill(page, "Type default to confirm", "yes")
     click(page, "Delete keys")
@@ -459,6 +462,7 @@ def finds_keys_by_pattern_and_shows_their_ttl_and_size(page):
         ("users?[", ["users?[1]"]),
         ("user:[0-9]*", ["user:1", "user:2:cart"]),
         (r"user[^:]\?\[*", ["users?[1]"]),
+        (r"user:[*\-0]*", ["user:*"]),
         ("user:*", ["user:*", "user:1", "user:2:cart"]),
     ]:
         listing = search(page, text)

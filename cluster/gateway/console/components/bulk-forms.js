@@ -1,5 +1,6 @@
 // The dialogs that precede the deletion of many keys.
 
+/** @import { Keyspace } from "../types.js" */
 /** @import { Bytes } from "../lib/bytes.js" */
 /** @import { Search } from "../lib/search.js" */
 import { escapeKey, escapeText } from "../lib/bytes.js";
@@ -15,11 +16,12 @@ import { notice, toast } from "./widgets.js";
  * Deletes the keys that match a search, page by page, until the dialog is closed. Resolves to true
  * if some may have been deleted.
  * @param {AbortSignal} signal
- * @param {string} keyspace
+ * @param {Keyspace} described
  * @param {Search} search
  * @param {{count: number, isComplete: boolean}} found What the search has found so far.
  */
-export async function deleteMatches(signal, keyspace, search, found) {
+export async function deleteMatches(signal, described, search, found) {
+  const keyspace = described.name;
   const [typed, progress] = [confirmation(keyspace, "deleted"), h("p", { role: "status" })];
   const stop = new AbortController();
   const running = AbortSignal.any([signal, stop.signal]);
@@ -47,20 +49,32 @@ export async function deleteMatches(signal, keyspace, search, found) {
     }
   };
   const number = found.isComplete
-    ? `The search has found ${count(found.count, "key")}.`
+    ? `The search has found ${count(found.count, "key")}, and more may have been written since.`
     : `The search has found ${count(found.count, "key")} so far, and there may be many more.`;
   const subject = search.type === null ? "keys" : `keys of the type ${typeName(search.type)}`;
   const content = [
-    h("p", {}, `All ${subject} in ${keyspace}`, search.text && ` that ${verbOf(search)}:`),
+    h(
+      "p",
+      {},
+      `All ${subject} in ${placeOf(described)}`,
+      search.text && ` that ${verbOf(search)}:`,
+    ),
     search.text && h("p", { class: "mono subject" }, escapeText(search.text)),
-    notice("bad", `${number} Deleting them cannot be undone.`),
+    notice("bad", `${number} Deleting them all cannot be undone.`),
     typed.element,
     progress,
   ];
-  const form = { title: "Delete all matching keys?", content, action: "Delete keys", submit };
+  const isEveryKey = /^\**$/.test(search.text) && search.type === null;
+  const title = isEveryKey ? `Delete every key of ${keyspace}?` : "Delete all matching keys?";
+  const form = { title, content, action: "Delete keys", submit };
   if (await formDialog({ ...form, isDangerous: true, onClose: () => stop.abort() }))
     toast(summary());
   return totals.wasAttempted;
+}
+
+/** @param {Keyspace} keyspace */
+function placeOf({ name, replication }) {
+  return replication === "local" ? `${name} on this node` : name;
 }
 
 /** @param {Search} search */
@@ -70,13 +84,13 @@ function verbOf({ isPattern }) {
 
 /**
  * Asks before a command that deletes all keys of a keyspace. Resolves to true if it may run.
- * @param {string} keyspace
+ * @param {Keyspace} keyspace
  * @param {Bytes[]} words
  */
 export async function confirmCommand(keyspace, words) {
   const [name, group, verb] = words.slice(0, 3).map((it) => escapeKey(it).toUpperCase());
-  let [text, target] = ["", keyspace];
-  if (name === "FLUSHDB") text = `FLUSHDB deletes all keys of ${keyspace}.`;
+  let [text, target] = ["", keyspace.name];
+  if (name === "FLUSHDB") text = `FLUSHDB deletes all keys of ${placeOf(keyspace)}.`;
   if (name === "FLUSHALL") [text, target] = ["FLUSHALL deletes the keys of every keyspace.", "all"];
   if (name === "EVENKEEL" && group === "KEYSPACE" && verb === "DROP" && words.length > 3) {
     target = escapeKey(words[3]);

@@ -1,6 +1,7 @@
 // The keys that match a search, in byte order. Without an ordered index the node returns them in any
 // order and over many requests, so the list sorts those found within a count and a time limit.
 
+/** @import { Keyspace } from "../types.js" */
 /** @import { Bytes } from "../lib/bytes.js" */
 /** @import { TreeRow } from "../lib/key-tree.js" */
 /** @import { Entry, Item, Metadata } from "../lib/keys.js" */
@@ -29,6 +30,8 @@ const INDENT_COUNT_MAX = 5;
 export class KeyList {
   #search = parseSearch("");
   #isTree = false;
+  /** Whether the search box shows another text than was searched for. */
+  #isEdited = false;
   /** @type {Set<string>} The prefixes of the tree whose keys are visible. */
   #opened = new Set();
   /** @type {string | null} Where the search continues, or null at the end of the keyspace. */
@@ -51,7 +54,7 @@ export class KeyList {
 
   /**
    * @param {AbortSignal} signal
-   * @param {string} keyspace
+   * @param {Keyspace} keyspace
    * @param {(key: string | null, prefix?: string) => string} href
    * @param {() => void} onDeleted Called after a deletion of the matching keys.
    */
@@ -71,10 +74,17 @@ export class KeyList {
   search(search, isTree) {
     this.#search = search;
     this.#isTree = isTree;
+    this.#isEdited = false;
     this.#next = "";
     this.#entries = [];
     this.#page = 0;
     void this.#fill();
+  }
+
+  /** @param {string} text What the search box shows. A deletion must not seem to apply to that. */
+  noteTyped(text) {
+    this.#isEdited = text !== this.#search.text;
+    this.#draw();
   }
 
   /** @param {string | null} key */
@@ -127,7 +137,12 @@ export class KeyList {
     try {
       while (this.#next !== null && this.#entries.length < wanted && performance.now() < deadline) {
         this.#draw();
-        const { entries, next } = await listKeys(this.#keyspace, this.#search, this.#next, signal);
+        const { entries, next } = await listKeys(
+          this.#keyspace.name,
+          this.#search,
+          this.#next,
+          signal,
+        );
         signal.throwIfAborted();
         this.#merge(entries);
         this.#next = next;
@@ -153,7 +168,8 @@ export class KeyList {
       { type: "button", class: "small", onclick },
       running ? "Stop" : "Continue",
     );
-    const canDelete = this.#entries.length > 0 && allowsSomeKeys("delete", this.#keyspace);
+    const canDelete =
+      !this.#isEdited && this.#entries.length > 0 && allowsSomeKeys("delete", this.#keyspace.name);
     const actions = h(
       "div",
       { class: "actions" },

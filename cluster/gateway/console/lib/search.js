@@ -46,23 +46,31 @@ function parsePattern(text) {
   for (const [part, negation, members] of parts) {
     if (part === "*") terms.push("*");
     else if (part === "?") terms.push(() => true);
-    else if (members !== undefined) terms.push(byteClass(parseKey(members), negation !== ""));
+    else if (members !== undefined) terms.push(byteClass(members, negation !== ""));
     else terms.push(...parseKey(part));
   }
   return terms;
 }
 
 /**
- * @param {Bytes} members Single bytes, and ranges such as `a-z`.
+ * @param {string} text Single bytes, and ranges such as `a-z`.
  * @param {boolean} isNegated
  * @returns {Term}
  */
-function byteClass(members, isNegated) {
+function byteClass(text, isNegated) {
   const isMember = new Array(256).fill(false);
-  for (let at = 0; at < members.length; at++) {
-    const first = members[at];
-    if (members[at + 1] === "-".charCodeAt(0) && at + 2 < members.length) at += 2;
-    isMember.fill(true, Math.min(first, members[at]), Math.max(first, members[at]) + 1);
+  // An escaped hyphen is a member, and no range begins or ends at it.
+  const parts = [""];
+  for (const [token] of text.matchAll(/\\?./gs)) {
+    if (token === "\\-") parts.push("-", "");
+    else parts[parts.length - 1] += token;
+  }
+  for (const members of parts.map(parseKey)) {
+    for (let at = 0; at < members.length; at++) {
+      const first = members[at];
+      if (members[at + 1] === "-".charCodeAt(0) && at + 2 < members.length) at += 2;
+      isMember.fill(true, Math.min(first, members[at]), Math.max(first, members[at]) + 1);
+    }
   }
   return (byte) => isMember[byte] !== isNegated;
 }

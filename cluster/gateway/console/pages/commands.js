@@ -29,7 +29,8 @@ export function commandsPage(signal, route) {
  * @param {AbortSignal} signal
  * @param {Keyspace} keyspace
  */
-function commandLine(signal, { name }) {
+function commandLine(signal, keyspace) {
+  const { name } = keyspace;
   const line = input({ class: "mono", required: true, placeholder: "HGETALL user:7" });
   const log = h("div", { class: "stack", role: "log" });
   /** @type {string[]} */
@@ -53,7 +54,7 @@ function commandLine(signal, { name }) {
     log.children.item(SHOWN_COUNT_MAX)?.remove();
     // Commands run in the order in which they were entered.
     previous = previous
-      .then(() => execute(signal, name, text))
+      .then(() => execute(signal, keyspace, text))
       .catch((error) => `(error) ${explain(error)}`)
       .then((result) => replace(output, result));
   };
@@ -69,12 +70,12 @@ function commandLine(signal, { name }) {
 
 /**
  * Runs a line, and returns the text to show.
- * @type {(signal: AbortSignal, keyspace: string, line: string) => Promise<string>}
+ * @type {(signal: AbortSignal, keyspace: Keyspace, line: string) => Promise<string>}
  */
 async function execute(signal, keyspace, line) {
   signal.throwIfAborted();
   const words = parseLine(line);
   if (!(await confirmCommand(keyspace, words))) return "(cancelled)";
-  const [reply] = await runAll(keyspace, [words], signal);
+  const [reply] = await runAll(keyspace.name, [words], signal);
   return formatReply(reply);
 }

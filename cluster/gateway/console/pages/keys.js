@@ -58,7 +58,7 @@ function browser(signal, keyspace) {
   };
   const list = new KeyList(
     signal,
-    name,
+    keyspace,
     (key, prefix = shown?.prefix) => hrefOf({ key, prefix }),
     () => {
       search();
@@ -94,6 +94,7 @@ function browser(signal, keyspace) {
     allowsSomeKeys("write", name) &&
       createButton("Create key", () => createKey(keyspace, typedPrefix(), onCreated)),
   );
+  text.oninput = () => list.noteTyped(text.value);
   type.onchange = view.onchange = () => form.requestSubmit();
   form.onsubmit = (event) => {
     event.preventDefault();
