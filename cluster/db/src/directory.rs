@@ -2,6 +2,7 @@
 //!
 //! **Invariant.** The file `CREATING` exists from before the first file of the log until the node has started. No
 //! write is accepted meanwhile, so a directory with that file and an unfinished log has never held data.
+//! The file alone shows nothing, because `evenkeel serve` does not remove it.
 
 use std::fs::{self, File};
 use std::io;
@@ -25,8 +26,10 @@ pub(crate) async fn start_node(dir: &Path, config: NodeConfig) -> Result<Rc<Node
         let mut disk = lock(dir)?;
         // With the lock held, because another process may have created the database meanwhile.
         if marker.exists() {
-            for (area, _) in disk.areas().map_err(io_error)? {
-                fs::remove_file(dir.join(AreaName(area).to_string())).map_err(io_error)?;
+            // In the reverse order of creation, so that another interruption leaves an unfinished log again.
+            for (area, _) in disk.areas().map_err(io_error)?.into_iter().rev() {
+                let removed = fs::remove_file(dir.join(AreaName(area).to_string()));
+                removed.and_then(|()| flush_entries(dir)).map_err(io_error)?;
             }
             drop(disk);
             started = start_on(lock(dir)?, config).await;
