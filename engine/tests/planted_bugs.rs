@@ -42,6 +42,15 @@ const CHECKS: &[(&str, Check)] = &[
     ("full disk", |seed| full_disk::check_full_disk(Encoding::of(seed), seed)),
 ];
 
+/// The bugs that need several seeds, each with the check to try first.
+const FIRST_CHECKS: &[(&str, &str)] = &[
+    ("compressed-counts-whole", "full log"),
+    ("data-key-outlives-process", "copied directories"),
+    ("room-not-granted", "full log"),
+    ("victim-freed-early", "compaction"),
+    ("wrong-tail-decision", "random damage"),
+];
+
 fn check_full_log(seed: u64) -> Result<(), String> {
     endurance::workloads()
         .nth(seed as usize % 4)
@@ -60,8 +69,10 @@ fn every_planted_bug_is_found() {
         plant(Some(bug));
         // Run all checks for one seed before the next seed, so that a check that cannot detect the
         // bug does not run 40 times first.
-        let mut rounds = (1..=40).flat_map(|seed| checks.iter().map(move |check| (seed, check)));
-        let found = rounds.find_map(|(seed, &(name, check))| {
+        let rounds = (1..=40).flat_map(|seed| checks.iter().map(move |check| (seed, check)));
+        let first =
+            rounds.clone().filter(|(_, check)| FIRST_CHECKS.contains(&(bug.name(), check.0)));
+        let found = first.chain(rounds).find_map(|(seed, &(name, check))| {
             let how = fails(check, seed)?;
             Some(format!("by {name}, seed {seed}{how}"))
         });

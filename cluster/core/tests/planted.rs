@@ -16,10 +16,8 @@ use evenkeel_core::replica::Algorithm;
 
 use crate::common::{harness, simulation};
 
-/// The number of seeds to try before a bug counts as undetected. The smaller number applies if a
-/// data-driven test has already detected the bug.
+/// The number of seeds to try before a bug counts as undetected.
 const SEEDS: u64 = 3_000;
-const SEEDS_IF_DETECTED: u64 = 150;
 
 /// Plants each bug in turn. The data-driven tests run first because they are faster. This is a
 /// single test because the planted bug is process-wide state.
@@ -49,13 +47,13 @@ fn every_planted_bug_is_detected() {
 
 fn detect(algorithm: Algorithm) -> Option<String> {
     let failing = failing_test_files();
-    let seeds = if failing.is_empty() { SEEDS } else { SEEDS_IF_DETECTED };
-    let simulated = (0..seeds).find_map(|seed| {
+    if !failing.is_empty() {
+        return Some(failing.join("; "));
+    }
+    (0..SEEDS).find_map(|seed| {
         let panic = catch_unwind(|| simulation::run_seed(algorithm, seed)).err()?;
         Some(format!("simulation: {}", first_line(panic.as_ref())))
-    });
-    let all: Vec<String> = failing.into_iter().chain(simulated).collect();
-    (!all.is_empty()).then(|| all.join("; "))
+    })
 }
 
 /// Returns the names of the data-driven tests that produce different output or panic.
