@@ -21,7 +21,9 @@ use evenkeel_engine::ValueType;
 use evenkeel_wire::glob;
 use evenkeel_wire::reply::Reply;
 
+use crate::command::transfer::is_transfer_key;
 use crate::diagnostics::observe::digest;
+use crate::evaluation::hidden_keys::is_hidden;
 use crate::types::collection::{Kind, type_name};
 
 const SLOT_BITS: u32 = SLOT_COUNT.ilog2();
@@ -88,6 +90,12 @@ pub fn parts(reply: Reply) -> Option<(u64, Vec<Reply>)> {
     }
 }
 
+/// Returns whether a listing of keys may contain `key`, which must also match the `pattern`. It
+/// contains transfer keys only if the pattern starts with their prefix.
+pub(crate) fn is_listed(key: &[u8], pattern: Option<&[u8]>) -> bool {
+    !is_hidden(key) && (!is_transfer_key(key) || pattern.is_some_and(is_transfer_key))
+}
+
 /// Selects the keys that a scan returns.
 #[derive(Debug, Clone, Copy)]
 pub struct Filter<'a> {
@@ -117,6 +125,11 @@ impl<'a> Filter<'a> {
     /// Returns whether the key of a string passes the filter.
     pub fn shows(&self, key: &[u8]) -> bool {
         self.shows_typed(key, || ValueType::STRING)
+    }
+
+    /// Returns whether a key of a store passes the filter. A store also has internal keys.
+    pub(crate) fn shows_stored(&self, key: &[u8], value_type: impl FnOnce() -> ValueType) -> bool {
+        is_listed(key, self.pattern) && self.shows_typed(key, value_type)
     }
 
     pub(crate) fn shows_typed(&self, key: &[u8], value_type: impl FnOnce() -> ValueType) -> bool {

@@ -16,9 +16,9 @@ use crate::api::{
     NodeMetrics, NodeStatus, PeerSummary, ReportedCondition, SummarySource, Topology,
     TopologyMember, TopologyShard,
 };
+use crate::command::scan::is_listed;
 use crate::config::{ClusterMode, NodeProfile};
 use crate::context::Shards;
-use crate::evaluation::hidden_keys::is_hidden;
 use crate::health::configured_hosts;
 use crate::placement::{Route, initial_replica_id};
 use crate::server::Node;
@@ -308,7 +308,7 @@ impl Node {
             Vec::from_iter(
                 store
                     .keys_in(slot)
-                    .filter(|(key, _)| !is_hidden(key))
+                    .filter(|(key, _)| is_listed(key, None))
                     .take(limit)
                     .map(|(key, _)| Reply::bulk(key)),
             )

@@ -19,10 +19,9 @@ use evenkeel_wire::glob;
 use evenkeel_wire::reply::Reply;
 
 use crate::command::AllKeys;
-use crate::command::scan::{self, Filter, Place};
+use crate::command::scan::{self, Filter, Place, is_listed};
 use crate::diagnostics::buggify::{BuggifyPoint, buggify};
 use crate::diagnostics::bugs::{Bug, planted};
-use crate::evaluation::hidden_keys::is_hidden;
 use crate::evaluation::{REPLY_SIZE_MAX, Write, value_size};
 use crate::long_work;
 use crate::state_machine::flushdb;
@@ -71,7 +70,8 @@ pub(crate) fn evaluate(
             slots.clone().try_for_each(|slot| require_resident(store, slot))?;
             let keys = slots.flat_map(|slot| store.keys_in(slot));
             let keys = keys.filter(|(_, found)| !is_expired(found.expires_at_ms, now_ms));
-            let keys = keys.filter(|(key, _)| !is_hidden(key) && glob::matches(pattern, key));
+            let keys = keys.filter(|(key, _)| is_listed(key, Some(pattern)));
+            let keys = keys.filter(|(key, _)| glob::matches(pattern, key));
             keys_reply(keys.map(|(key, _)| Reply::bulk(key)))
         }
         AllKeys::RandomKey => {
@@ -156,8 +156,7 @@ fn scan_page(
             }
             (last, examined, steps) = (Some(rank), examined + 1, steps + filter.cost(key));
             if !is_expired(found.expires_at_ms, now_ms)
-                && !is_hidden(key)
-                && filter.shows_typed(key, || store.value_type(slot, key))
+                && filter.shows_stored(key, || store.value_type(slot, key))
             {
                 size += key.len();
                 keys.push(Bytes::copy_from_slice(key));
@@ -209,7 +208,7 @@ fn random_key(
     let is_skipped = |key: UnspilledKey<'_>| {
         let has_expired = is_expired(key.found.expires_at_ms, now_ms);
         expired_count.update(|count| count + usize::from(has_expired));
-        has_expired && expired_count.get() <= EXPIRED_COUNT_MAX || is_hidden(key.key)
+        has_expired && expired_count.get() <= EXPIRED_COUNT_MAX || !is_listed(key.key, None)
     };
     let live = |slot| {
         let all = store.all_from(slot, Rank::default()).map(|(_, candidate)| candidate);

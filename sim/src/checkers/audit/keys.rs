@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use evenkeel_model::history;
 use evenkeel_node::api::Mode;
+use evenkeel_node::command::restore::TRANSFER_PREFIX;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::reply::Reply;
 
@@ -63,7 +64,15 @@ impl Keyspace {
         let is_divided = self.mode == Mode::Local || world.plan.knobs.redirect;
         let listers = if is_divided { probes.len() } else { 1 };
         for probe in &mut probes[..listers] {
-            keys.extend(scan(probe).await?);
+            let listed = scan(probe, None).await?;
+            if let Some(key) = listed.iter().find(|key| key.starts_with(TRANSFER_PREFIX)) {
+                return Err((format!("SCAN lists the transfer key {}", word(key)), key.clone()));
+            }
+            keys.extend(listed);
+            // A killed node leaves its transfer key until that expires.
+            if transfers::has_keyspace(self.number) {
+                keys.extend(scan(probe, Some(&[TRANSFER_PREFIX, b"*"].concat())).await?);
+            }
         }
         let mut keys = Vec::from_iter(keys);
         Random::new(world.plan.seed, ORACLE).shuffle(&mut keys);
@@ -156,10 +165,12 @@ async fn expire(probe: &mut Probe<'_>, key: &[u8]) -> Checked {
     ))
 }
 
-async fn scan(probe: &mut Probe<'_>) -> Checked<Vec<Vec<u8>>> {
+async fn scan(probe: &mut Probe<'_>, pattern: Option<&[u8]>) -> Checked<Vec<Vec<u8>>> {
     let (mut cursor, mut keys) = (b"0".to_vec(), Vec::new());
     loop {
-        let replies = ask(probe, &[command("SCAN _ COUNT 1000", &cursor)]).await?;
+        let mut request = command("SCAN _ COUNT 1000", &cursor);
+        request.extend(pattern.into_iter().flat_map(|pattern| command("MATCH _", pattern)));
+        let replies = ask(probe, &[request]).await?;
         let Reply::Array(parts) = &replies[0] else { return Ok(keys) };
         let [Reply::Bulk(next), Reply::Array(page)] = &parts[..] else { return Ok(keys) };
         for key in page {

@@ -27,6 +27,10 @@ pub(crate) struct Client {
     checked_count: u64,
 }
 
+pub(crate) fn has_keyspace(number: u8) -> bool {
+    KEYSPACES.iter().any(|(own, _)| *own == number)
+}
+
 /// Returns whether a key is one of the workload's sparse bitmaps.
 pub(crate) fn is_bitmap(key: &[u8]) -> bool {
     key.strip_prefix(PREFIX.as_bytes()).is_some_and(|name| name.starts_with(b"bitmap"))

@@ -26,7 +26,6 @@ use crate::cache::LocalCache;
 use crate::command::scan::{self, Filter, Place};
 use crate::command::{AllKeys, Invocation, OwnedInvocation};
 use crate::context::now;
-use crate::evaluation::hidden_keys::is_hidden;
 use crate::state_machine::key_scan::{MATCHING_STEPS_MAX, RETURNED_BYTES_MAX, invalid_cursor};
 use crate::state_machine::{SCANNED_COUNT_MAX, list_keys};
 
@@ -143,7 +142,7 @@ impl LocalCache {
                 // Nothing else removes it from disk before its segment is evicted.
                 let _no_wait =
                     self.disk_tier.with(|flash| flash.invalidate([&key[..]].into_iter()));
-            } else if !is_hidden(&key) && filter.shows_typed(&key, || value_type) {
+            } else if filter.shows_stored(&key, || value_type) {
                 size += key.len();
                 keys.push(key);
             }

@@ -72,7 +72,7 @@ pub(crate) fn transfer_key(key: &[u8]) -> Vec<u8> {
     [TRANSFER_PREFIX, &hidden_keys::hash_tag(slots::slot(key)), id.as_bytes()].concat()
 }
 
-pub(super) fn is_transfer_key(key: &[u8]) -> bool {
+pub(crate) fn is_transfer_key(key: &[u8]) -> bool {
     key.starts_with(TRANSFER_PREFIX)
 }
 

@@ -66,3 +66,20 @@ fn a_cursor_from_an_earlier_release_restarts_its_slot() {
     let cursor = Place { slot: slots::slot(b"t"), hash: 1 << 38 | 0xff_0000 }.cursor();
     assert_eq!(call(&store, cursor, "*").1.len(), 100);
 }
+
+/// Their names are not text, so a client that decodes keys would fail on one.
+#[test]
+fn transfer_keys_are_listed_only_for_a_pattern_with_their_prefix() {
+    let (mut store, transfer) =
+        (store(["own".to_owned()].into_iter()), "\0evenkeel-transfer:{own}1");
+    store.put(slots::slot(b"own"), transfer.as_bytes(), b"", 1, 0, None);
+    let ask = |command, random| evaluate(command, &store, 0..SLOT_COUNT, 0, random).unwrap().0;
+    for (pattern, key) in [("*", "own"), ("*own*", "own"), ("\0evenkeel-transfer:*", transfer)] {
+        assert_eq!(call(&store, 0, pattern), (0, vec![Reply::bulk(key)]));
+        let keys = ask(AllKeys::Keys { pattern: pattern.as_bytes() }, None);
+        assert_eq!(keys, Reply::Array(vec![Reply::bulk(key)]));
+    }
+    for position in 0..2 {
+        assert_eq!(ask(AllKeys::RandomKey, Some(position << 32)), Reply::bulk("own"));
+    }
+}
