@@ -118,11 +118,15 @@ fn sentinel_clients_are_sent_away_from_a_node_that_stops_after_its_delay() {
     thread::sleep(Duration::from_millis(300)); // The node looks at the master every 100 ms.
     let process_id = cluster.node_process_id(first).unwrap();
     signal(process_id, "TERM");
-    let message = words(subscriber.reply().unwrap());
-    assert!(
-        message.contains(&format!("jobs 127.0.0.1 {} 127.0.0.1", cluster.redis_port_of(first))),
-        "{message}"
-    );
+    // The switch by which the nodes came to agree may still have been announced to the subscriber.
+    let away_from_first = format!("jobs 127.0.0.1 {} 127.0.0.1", cluster.redis_port_of(first));
+    loop {
+        let message = words(subscriber.reply().unwrap());
+        assert!(!message.contains("forged"), "{message}");
+        if message.contains(&away_from_first) {
+            break;
+        }
+    }
     agreed_master(&cluster, &others);
     ok(&mut on_redis_port(first), "SET key value");
 
