@@ -12,6 +12,7 @@ use evenkeel_wire::glob;
 use evenkeel_wire::reply::Reply;
 
 use super::{Buffer, Destination, execute};
+use crate::command::scan::is_listed;
 use crate::command::{AllKeys, OwnedInvocation};
 use crate::evaluation::hidden_keys::is_hidden;
 use crate::long_work;
@@ -70,7 +71,7 @@ fn list(
         keys.retain(|key| !changed.contains_key(key));
     }
     let live = changed.into_iter().filter_map(|(key, is_live)| is_live.then_some(key));
-    keys.extend(live.filter(|key| glob::matches(pattern, key)));
+    keys.extend(live.filter(|key| is_listed(key, Some(pattern)) && glob::matches(pattern, key)));
     Ok(keys)
 }
 

@@ -35,11 +35,19 @@ impl Subscriptions for NoSubscribers {
 }
 
 fn evaluate(lines: &[impl AsRef<str>], destination: Destination) -> (Reply, Effects) {
+    evaluate_with_keys(lines, destination, None)
+}
+
+fn evaluate_with_keys(
+    lines: &[impl AsRef<str>],
+    destination: Destination,
+    stored_keys: Option<&dyn StoredKeys>,
+) -> (Reply, Effects) {
     let parse =
         |line: &str| OwnedInvocation::of(&Vec::from_iter(line.split(' ').map(str::as_bytes)));
     let statements = lines.iter().map(|line| Statement::Command(parse(line.as_ref())));
     Transaction::of(statements.collect()).evaluate(&Environment {
-        stored_keys: None,
+        stored_keys,
         view: &Uniform(vec![b'v'; VALUE_SIZE_MAX]),
         destination,
         is_in_shard: &|_| true,
@@ -86,4 +94,32 @@ fn the_destination_decides_how_much_may_be_written() {
 fn the_result_depends_only_on_keys_that_are_read_before_they_are_written() {
     let (_, effects) = evaluate(&["SET a 1", "INCR a", "STRLEN b", "SET b 1"], Destination::Log);
     assert_eq!(Vec::from_iter(effects.keys.values().map(|it| it.version_read)), [None, Some(7)]);
+}
+
+/// A shard whose only keys are not yet applied.
+struct Unapplied(Vec<Bytes>);
+
+impl StoredKeys for Unapplied {
+    fn count(&self) -> usize {
+        0
+    }
+
+    fn contains(&self, _: &[u8]) -> bool {
+        false
+    }
+
+    fn matching(&self, _: &[u8]) -> Result<Vec<Bytes>, Reply> {
+        Ok(Vec::new())
+    }
+
+    fn unapplied(&self) -> Vec<Bytes> {
+        self.0.clone()
+    }
+}
+
+#[test]
+fn keys_omits_a_transfer_key_that_is_not_yet_applied() {
+    let stored = Unapplied(vec!["\0evenkeel-transfer:{own}1".into(), "own".into()]);
+    let (reply, _) = evaluate_with_keys(&["SET own 1", "KEYS *"], Destination::Log, Some(&stored));
+    assert_eq!(reply, Reply::Array(vec![Reply::OK, Reply::Array(vec![Reply::bulk("own")])]));
 }
