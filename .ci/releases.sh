@@ -1,7 +1,7 @@
 # shellcheck shell=bash
 # Builds and checks the earlier releases. It needs tools.sh and the repository's history.
 
-RELEASES=(5f948c8 4ca2ccd e0ac0c43 fbc07fe0)
+RELEASES=(5f948c8 4ca2ccd e0ac0c43 fbc07fe0 51a56b8f)
 
 has_history() {
     git cat-file -e "${RELEASES[0]}^{commit}" 2>/dev/null

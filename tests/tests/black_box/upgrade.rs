@@ -20,7 +20,7 @@ mod latest_release;
 mod stored_data;
 
 /// The commits of the releases, in the order of their cluster versions.
-const RELEASES: [&str; 4] = ["5f948c8", "4ca2ccd", "e0ac0c43", "fbc07fe0"];
+const RELEASES: [&str; 5] = ["5f948c8", "4ca2ccd", "e0ac0c43", "fbc07fe0", "51a56b8f"];
 
 const KEY_COUNT: u64 = 300;
 const EXPIRY_MS: i64 = 4_000_000_000_000;

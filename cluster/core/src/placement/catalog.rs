@@ -126,7 +126,7 @@ pub const VERSION_VALKEY_9: u32 = 5;
 #[doc(hidden)]
 pub const VERSION_LARGE_VALUES: u32 = 5;
 /// The highest cluster version that this release supports.
-pub const VERSION_SUPPORTED: u32 = 5;
+pub const VERSION_SUPPORTED: u32 = 6;
 
 /// The lowest keyspace number in the catalog. The built-in keyspaces have the lower ones.
 pub const NUMBER_MIN: u8 = 2;

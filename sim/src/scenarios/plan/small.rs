@@ -176,7 +176,7 @@ fn draw_settings(plan: &mut Plan, subject: &Subject, needs: &[Need], random: &mu
         knobs.set(Setting::Voters, plan.node_count as u64);
     }
     if random.below(5) == 0 {
-        let version = *random.pick(&[1, 2, 3, 3, 3, 4]);
+        let version = *random.pick(&[1, 2, 3, 3, 4, 5]);
         let version = version.max(3 * u64::from(knobs.has_workload(NamedWorkload::TypedClients)));
         if subject.version_min < VERSION_SUPPORTED.into() {
             knobs.set(Setting::ClusterVersion, version.max(subject.version_min));
@@ -280,7 +280,7 @@ mod tests {
         let all = Vec::from_iter((0..1000).map(|seed| plan(seed, None).knobs));
         let values = |setting| BTreeSet::from_iter(all.iter().filter_map(|it| it.setting(setting)));
         assert_eq!(values(Setting::Voters), [4, 5].into());
-        assert_eq!(values(Setting::ClusterVersion), [1, 2, 3, 4].into());
+        assert_eq!(values(Setting::ClusterVersion), [1, 2, 3, 4, 5].into());
         assert_eq!(values(Setting::ClientsTimes), [2, 4, 8].into());
         assert!(!values(Setting::PatienceMs).is_empty());
         let entries = all.iter().flat_map(Knobs::buggify_points);

@@ -10,12 +10,13 @@ use crate::resp::{Reply, Resp, words};
 const ELEMENT_COUNT: usize = 300;
 
 /// The durable keyspaces, with their first cluster version and their options.
-const KEYSPACES: [(&str, usize, &str); 5] = [
+const KEYSPACES: [(&str, usize, &str); 6] = [
     ("0", 1, ""),
     ("paxos", 2, "paxos SHARDS 2"),
     ("multi-master", 2, "multi-master SHARDS 2"),
     ("raft", 3, "raft SHARDS 2"),
     ("ranges", 3, "raft PARTITIONER range"),
+    ("pages", 5, "paxos SHARDS 1 WHEN-FULL evict"),
 ];
 
 /// Commands that write, a command that reads the result, and the words of its reply.
@@ -59,6 +60,12 @@ fn for_each_case(client: &mut Resp, version: usize, prefix: &str, run: impl Fn(&
             let large = case("SETRANGE @large 2000000 end", "GETRANGE @large 2000000 -1", "end");
             cases.extend((keyspace != "ranges").then_some(large));
             cases.extend(if 4 <= version { field_ttls_and_encodings() } else { Vec::new() });
+        }
+        match keyspace {
+            _ if version < 5 => (),
+            "multi-master" => cases.extend(merging_types()),
+            "ranges" => cases.extend(compact_collections()),
+            _ => cases.extend(compact_collections().into_iter().chain([sparse_string()])),
         }
         let named = |command: &String| command.replace('@', &format!("{prefix}:"));
         for Case(writes, read, expected) in cases {
@@ -121,5 +128,27 @@ fn field_ttls_and_encodings() -> Vec<Case> {
         case(&trim, "ZCARD @trimmed", "2"),
         case("PFADD @distinct a b c a", "PFCOUNT @distinct", "3"),
         case("GEOADD @places 13 52 a", "GEOSEARCH @places FROMLONLAT 13 52 BYRADIUS 1 km", "a"),
+    ]
+}
+
+fn compact_collections() -> Vec<Case> {
+    vec![
+        case("RPUSH @short-list a b c", "LRANGE @short-list 0 -1", "a b c"),
+        case("SADD @short-set a 7", "SMISMEMBER @short-set a 7 b", "1 1 0"),
+        case("ZADD @short-sorted 2 b 1 a", "ZRANGE @short-sorted 0 -1 WITHSCORES", "a 1 b 2"),
+    ]
+}
+
+fn sparse_string() -> Case {
+    case("SETBIT @sparse 80000000 1", "BITPOS @sparse 1", "80000000")
+}
+
+fn merging_types() -> Vec<Case> {
+    let [texts, numbers, pairs] = ["%", "#", "# %"].map(|pattern| repeat(pattern, ELEMENT_COUNT));
+    vec![
+        case("INCRBY @counter 5; DECR @counter", "GET @counter", "4"),
+        case(&format!("HSET @paged {pairs}"), &format!("HMGET @paged {numbers}"), &texts),
+        case("SADD @members a b; SREM @members a", "SMEMBERS @members", "b"),
+        case("ZADD @scores 1 a; ZINCRBY @scores 2 a", "ZSCORE @scores a", "3"),
     ]
 }

@@ -7,7 +7,7 @@ use crate::binary::{TempDir, command_of, evenkeel, run};
 use crate::cluster::{Cluster, LONG_REQUEST_TIMEOUT, free_ports, wait_until};
 use crate::crash::{Load, check_history};
 use crate::metrics::Paused;
-use crate::resp::{Reply, check};
+use crate::resp::{Reply, check, words};
 
 const VERSION: usize = RELEASES.len();
 
@@ -74,6 +74,29 @@ fn upgrade_under_load(version: usize) {
         data_set::check(&mut cluster.connect(node), version, &step.to_string());
     }
     append(&cluster, 1, steps.len() + 1);
+}
+
+/// A save file is valid only where it was written, so no archive can have one.
+#[test]
+#[ignore = "ci"]
+fn the_keys_that_the_latest_release_has_saved_are_loaded() {
+    let temp = TempDir::new();
+    let Some(cluster) = start(&temp, VERSION, 1, "1") else { return };
+    let client = &mut cluster.connect(1);
+    for keyspace in ["shared", "cache"] {
+        check(client, &format!("SELECT {keyspace}"), "OK");
+        check(client, &format!("SET session {keyspace} EX 3600"), "OK");
+        check(client, &format!("RPUSH queue {:x>3000} {:y>3000}", 1, 2), "Integer(2)");
+    }
+
+    let _node = restart(&cluster, 1, evenkeel());
+    let client = &mut cluster.connect(1);
+    for keyspace in ["shared", "cache"] {
+        check(client, &format!("SELECT {keyspace}"), "OK");
+        assert_eq!(words(client.ask("GET session")), keyspace);
+        assert!(matches!(client.ask("TTL session"), Reply::Integer(3_000..=3_600)));
+        assert_eq!(words(client.ask("LINDEX queue 1")), format!("{:y>3000}", 2));
+    }
 }
 
 /// Two nodes that are not placement voters have no connection until one of them needs it.
