@@ -200,7 +200,7 @@ spec:
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile:
           type: RuntimeDefault
-      # After the delay, a node transfers its leaderships and completes its requests within 45 seconds.
+      # The delay, then node.shutdown_timeout_ms but at least 45 seconds, and a margin of 10 seconds.
       terminationGracePeriodSeconds: 60
       topologySpreadConstraints:
         - maxSkew: 1
@@ -258,7 +258,7 @@ spec:
             - { name: http, containerPort: 8001 }
             - { name: redis, containerPort: 6379 }
             - { name: peer, containerPort: 17001 }
-          # The port opens once the node has read its log or, on the first start, met the others.
+          # The port opens once the node has read its log and its saved keys or, on the first start, met the others.
           startupProbe:
             httpGet: { path: "/livez", port: http, scheme: HTTPS }
             periodSeconds: 2

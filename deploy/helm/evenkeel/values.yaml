@@ -156,4 +156,5 @@ extraVolumes: []
 extraVolumeMounts: []
 
 # Further keys of the node configuration. They take precedence over those that the chart sets.
+# The pods' grace period follows node.shutdown_delay_ms and node.shutdown_timeout_ms.
 config: {}

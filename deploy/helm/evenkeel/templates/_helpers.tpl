@@ -220,6 +220,54 @@ unknown
 {{ include "evenkeel.config" . | fromYaml | dig "listen" "redis" "" | toString | regexFind "[0-9]+$" }}
 {{- end }}
 
+{{/*
+Takes the context and a key such as `node.shutdown_delay_ms`. Returns its value in `config` in
+milliseconds, or nothing if it is not set. Like the node, it accepts durations, and keys that are
+dotted, have hyphens or are in upper case.
+*/}}
+{{- define "evenkeel.milliseconds" -}}
+{{- $key := last . -}}
+{{- $settings := dict -}}
+{{- range $section, $entries := (first .).Values.config -}}
+  {{- if kindIs "map" $entries -}}
+    {{- range $name, $value := $entries -}}
+      {{- $_ := set $settings (printf "%s.%s" $section $name) $value -}}
+    {{- end -}}
+  {{- else -}}
+    {{- $_ := set $settings $section $entries -}}
+  {{- end -}}
+{{- end -}}
+{{- $units := dict `nanos|nsec|ns` 0.000001 `usec|us|µs` 0.001 `millis|msec|ms` 1 `seconds?|secs?|s` 1000 `minutes?|mins?|m` 60000 `hours?|hrs?|h` 3600000 -}}
+{{- $number := `\d+(\.\d+)?` -}}
+{{- $part := printf `%s(%s)` $number (keys $units | sortAlpha | join "|") -}}
+{{- $found := list -}}
+{{- range $name, $value := $settings -}}
+  {{- if and (eq (nospace $name | lower | replace "-" "_") $key) (not (kindIs "invalid" $value)) -}}
+    {{- /* `toString` would write a large number with an exponent. */ -}}
+    {{- $text := regexReplaceAll `\s` (ternary (toString $value) (toJson $value) (kindIs "string" $value) | lower) "" -}}
+    {{- if regexMatch `^\+?\d[\d_]*$` $text -}}
+      {{- $text = printf "%sms" (regexReplaceAll `\D` $text "") -}}
+    {{- end -}}
+    {{- if not (regexMatch (printf `^(%s)+$` $part) $text) -}}
+      {{- fail (printf "`config.%s` is %s: write a whole number of milliseconds, or a duration such as 500ms, 90s or 1m 30s" $key (toJson $value)) -}}
+    {{- end -}}
+    {{- $total := 0.0 -}}
+    {{- range $term := regexFindAll `[\d.]+[^\d.]+` $text -1 -}}
+      {{- range $unit, $length := $units -}}
+        {{- if regexMatch (printf `^%s(%s)$` $number $unit) $term -}}
+          {{- $total = addf $total (mulf (regexFind $number $term) $length) -}}
+        {{- end -}}
+      {{- end -}}
+    {{- end -}}
+    {{- $found = append $found (ceil $total | int64) -}}
+  {{- end -}}
+{{- end -}}
+{{- if gt (len $found) 1 -}}
+  {{- fail (printf "`config` has `%s` in several spellings: keep one" $key) -}}
+{{- end -}}
+{{- join "" $found -}}
+{{- end }}
+
 {{/* The configuration of all nodes. It does not depend on `replicas`, so scaling restarts no pod. */}}
 {{- define "evenkeel.baseConfig" -}}
 {{- $name := include "evenkeel.name" . }}

@@ -9,9 +9,13 @@ The Service needs a moment to stop sending new connections to a pod that is bein
 waits by itself if its release is known to have `node.shutdown_delay_ms`, and otherwise a hook waits.
 The default is a variable, because pods with an older image read the same ConfigMap during an update.
 */}}
-{{- $ownDelay := ((.Values.config).node).shutdown_delay_ms }}
-{{- $hasOwnDelay := not (kindIs "invalid" $ownDelay) }}
+{{- $ownDelay := include "evenkeel.milliseconds" (list . "node.shutdown_delay_ms") }}
+{{- $hasOwnDelay := ne $ownDelay "" }}
 {{- $delayMs := ternary $ownDelay 5000 $hasOwnDelay | int }}
+{{- /* A lower timeout ends only the saving earlier. Handovers and requests may still take 45 seconds. */}}
+{{- $stopMs := max 45000 (include "evenkeel.milliseconds" (list . "node.shutdown_timeout_ms")) }}
+{{- /* The start may take an hour. Loading keys takes up to four times as long as saving them. */}}
+{{- $startSeconds := add 3600 (div (mul 4 (sub $stopMs 45000)) 1000) }}
 {{- $imageHasDelay := eq (include "evenkeel.imageFrom040" .) "yes" }}
 apiVersion: apps/v1
 kind: StatefulSet
@@ -41,8 +45,8 @@ spec:
         {{- end }}
     spec:
       {{- include "evenkeel.pod" . | nindent 6 }}
-      # After the delay, a node transfers its leaderships and completes its requests within 45 seconds.
-      terminationGracePeriodSeconds: {{ add 55 (div (add $delayMs 999) 1000) }}
+      # The delay, then node.shutdown_timeout_ms but at least 45 seconds, and a margin of 10 seconds.
+      terminationGracePeriodSeconds: {{ add 10 (div (add $delayMs $stopMs 999) 1000) }}
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: topology.kubernetes.io/zone
@@ -111,12 +115,12 @@ spec:
             - { name: thrift, containerPort: 9001 }
             {{- end }}
             - { name: peer, containerPort: 17001 }
-          # The port opens once the node has read its log or, on the first start, met the others.
+          # The port opens once the node has read its log and its saved keys or, on the first start, met the others.
           startupProbe:
             {{- include "evenkeel.probe" (list . "live") | nindent 12 }}
             periodSeconds: 2
             timeoutSeconds: 2
-            failureThreshold: 1800
+            failureThreshold: {{ div $startSeconds 2 }}
           livenessProbe:
             {{- include "evenkeel.probe" (list . "live") | nindent 12 }}
             periodSeconds: 10
