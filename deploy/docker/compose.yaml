@@ -9,8 +9,9 @@ x-node: &node
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
   mem_limit: 1g
-  # A node stops within 45 seconds. If you set node.shutdown_delay_ms, add it here.
-  stop_grace_period: 60s
+  # A node limits the time of its stop itself, to 45 seconds by default. This covers the largest
+  # node.shutdown_delay_ms and node.shutdown_timeout_ms.
+  stop_grace_period: 4210s
   depends_on:
     secrets: { condition: service_completed_successfully }
 

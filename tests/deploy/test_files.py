@@ -33,7 +33,7 @@ def test_an_aws_node_serves_until_the_balancer_has_removed_it_and_stops_within_t
     ):
         checks = re.findall(pattern, read(f"deploy/aws/{path}"), re.DOTALL)
         assert max(int(interval) * int(threshold) for interval, threshold in checks) + 5 <= delay_s, path
-    assert delay_s + 45 < int(unit_values("TimeoutStopSec")[0])
+    assert delay_s + 45 + 10 <= int(unit_values("TimeoutStopSec")[0])
 
 
 def test_read_only_containers_have_a_temporary_directory():

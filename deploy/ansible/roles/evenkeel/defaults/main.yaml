@@ -29,7 +29,8 @@ evenkeel_node_memory_max: auto
 evenkeel_memory_max: auto
 evenkeel_disk_max: 50 GiB
 # Further keys of the node configuration. They take precedence over those that the role sets.
-# Behind a load balancer, set node.shutdown_delay_ms here.
+# Behind a load balancer, set node.shutdown_delay_ms here. The stop timeout follows that key and
+# node.shutdown_timeout_ms.
 evenkeel_config: {}
 
 evenkeel_user: evenkeel
@@ -40,5 +41,6 @@ evenkeel_data_dir: /var/lib/evenkeel
 # systemd, or start-stop-daemon for hosts and containers without it. The latter does not restart a
 # node after a crash or a reboot, and logs to evenkeel.log beside the data.
 evenkeel_service_manager: systemd
-# How long to wait for the cluster before and after each restart, in seconds.
+# How long to wait for the cluster before and after each restart, in seconds. It includes the time in
+# which a node loads its saved keys.
 evenkeel_wait_s: 600

@@ -87,6 +87,9 @@
     argv: ["{{ evenkeel_release_dir }}/evenkeel", config, check, "{{ evenkeel_config_file }}"]
   changed_when: false
 
+- name: Read the settings from which the stop timeout follows
+  ansible.builtin.import_tasks: effective_config.yaml
+
 - name: Select the release for the next start
   ansible.builtin.file:
     src: "{{ evenkeel_release_dir }}"

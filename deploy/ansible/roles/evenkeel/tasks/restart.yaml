@@ -9,10 +9,11 @@
     state: stopped
   when: evenkeel_service_manager == "systemd"
 
-# The timeout covers the largest node.shutdown_delay_ms, because the node may have an earlier setting.
+# The timeout covers the largest node.shutdown_delay_ms and node.shutdown_timeout_ms, because the node
+# may have earlier settings.
 - name: Stop the node with start-stop-daemon
   ansible.builtin.command:
-    argv: [start-stop-daemon, --stop, --retry, TERM/660/KILL/5, --remove-pidfile, --pidfile, "{{ evenkeel_pid_file }}", --name, evenkeel]
+    argv: [start-stop-daemon, --stop, --retry, TERM/4210/KILL/5, --remove-pidfile, --pidfile, "{{ evenkeel_pid_file }}", --name, evenkeel]
   changed_when: true
   when: evenkeel_service_manager == "start-stop-daemon"
 

@@ -4,8 +4,12 @@ evenkeel_binary: "{{ evenkeel_install_dir }}/current/evenkeel"
 evenkeel_config_file: "{{ evenkeel_config_dir }}/evenkeel.yaml"
 evenkeel_own_host: "{{ evenkeel_host | default(ansible_host) | default(inventory_hostname) }}"
 evenkeel_pid_file: "{{ evenkeel_install_dir }}/evenkeel.pid"
-# After its delay, a node stops within 45 seconds.
-evenkeel_stop_timeout_s: "{{ [90, 55 + (evenkeel_config.node.shutdown_delay_ms | default(0) | int) // 1000] | max }}"
+# After its delay, a node stops within node.shutdown_timeout_ms, but handovers may take 45 seconds.
+# Releases before 0.4.0 have neither key.
+evenkeel_node_settings: "{{ (evenkeel_effective_config.stdout | from_yaml or {}).node | default({}) }}"
+evenkeel_stop_ms: >-
+  {{ evenkeel_node_settings.shutdown_delay_ms | default(0) + [45000, evenkeel_node_settings.shutdown_timeout_ms | default(0)] | max }}
+evenkeel_stop_timeout_s: "{{ [90, 10 + evenkeel_stop_ms | int // 1000] | max }}"
 evenkeel_client_options:
   - --address={{ evenkeel_own_host }}:{{ evenkeel_resp_port }}
   - --ca-file={{ evenkeel_config_dir }}/ca.pem
