@@ -315,18 +315,183 @@ tests:
     input_series:
       - {series: 'evenkeel_log_live_bytes{job="evenkeel", instance="a"}', values: 85x60}
       - {series: 'evenkeel_log_size_bytes{job="evenkeel", instance="a"}', values: 90x60}
+      - {series: 'evenkeel_log_segments{job="evenkeel", instance="a"}', values: 1000x60}
+      - {series: 'evenkeel_log_segments_free{job="evenkeel", instance="a"}', values: 0x60}
       - {series: 'evenkeel_log_free_bytes{job="evenkeel", instance="a"}', values: 10x60}
       - {series: 'evenkeel_log_live_bytes{job="evenkeel", instance="b"}', values: 40x60}
       - {series: 'evenkeel_log_size_bytes{job="evenkeel", instance="b"}', values: 90x60}
+      - {series: 'evenkeel_log_segments{job="evenkeel", instance="b"}', values: 1000x60}
+      - {series: 'evenkeel_log_segments_free{job="evenkeel", instance="b"}', values: 0x60}
       - {series: 'evenkeel_log_free_bytes{job="evenkeel", instance="b"}', values: 10x60}
     alert_rule_test:
-      - {alertname: EvenkeelDiskNearlyFull, eval_time: 9m, exp_alerts: []}
+      - {alertname: EvenkeelDiskNearlyFull, eval_time: 1m, exp_alerts: []}
+      - alertname: EvenkeelDiskNearlyFull
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: evenkeel, instance: a}
+            exp_annotations:
+              summary: The log of a is nearly full, or will be soon.
+              runbook_url: docs/operations/runbook.md#evenkeeldisknearlyfull
+
+  # The sizes in this test and the next are in MiB, and approximate those of real nodes.
+  - name: EvenkeelDiskNearlyFull fires before writes are refused
+    interval: 1m
+    input_series:
+      # A limit of 64 MiB, with refusals from 45.
+      - {series: 'evenkeel_log_live_bytes{job="evenkeel", instance="a"}', values: 35x60}
+      - {series: 'evenkeel_log_size_bytes{job="evenkeel", instance="a"}', values: 64x60}
+      - {series: 'evenkeel_log_segments{job="evenkeel", instance="a"}', values: 16x60}
+      - {series: 'evenkeel_log_segments_free{job="evenkeel", instance="a"}', values: 0x60}
+      - {series: 'evenkeel_log_free_bytes{job="evenkeel", instance="a"}', values: 23x60}
+      # A limit of 256 MiB, with refusals from 228.
+      - {series: 'evenkeel_log_live_bytes{job="evenkeel", instance="b"}', values: 198x60}
+      - {series: 'evenkeel_log_size_bytes{job="evenkeel", instance="b"}', values: 232x60}
+      - {series: 'evenkeel_log_segments{job="evenkeel", instance="b"}', values: 58x60}
+      - {series: 'evenkeel_log_segments_free{job="evenkeel", instance="b"}', values: 0x60}
+      - {series: 'evenkeel_log_free_bytes{job="evenkeel", instance="b"}', values: 47x60}
+      # A limit of 2 GiB, with refusals from 1,990.
+      - {series: 'evenkeel_log_live_bytes{job="evenkeel", instance="c"}', values: 1644x60}
+      - {series: 'evenkeel_log_size_bytes{job="evenkeel", instance="c"}', values: 1752x60}
+      - {series: 'evenkeel_log_segments{job="evenkeel", instance="c"}', values: 219x60}
+      - {series: 'evenkeel_log_segments_free{job="evenkeel", instance="c"}', values: 0x60}
+      - {series: 'evenkeel_log_free_bytes{job="evenkeel", instance="c"}', values: 342x60}
+      # Values of 24 bytes under a limit of 96 MiB, with refusals from 71.
+      - {series: 'evenkeel_log_live_bytes{job="evenkeel", instance="d"}', values: 62x60}
+      - {series: 'evenkeel_log_size_bytes{job="evenkeel", instance="d"}', values: 84x60}
+      - {series: 'evenkeel_log_segments{job="evenkeel", instance="d"}', values: 21x60}
+      - {series: 'evenkeel_log_segments_free{job="evenkeel", instance="d"}', values: 0x60}
+      - {series: 'evenkeel_log_free_bytes{job="evenkeel", instance="d"}', values: 33x60}
+      # Values of 1 MiB leave a quarter of each segment unused. A limit of 512 MiB, with refusals from 372.
+      - {series: 'evenkeel_log_live_bytes{job="evenkeel", instance="e"}', values: 332x60}
+      - {series: 'evenkeel_log_size_bytes{job="evenkeel", instance="e"}', values: 512x60}
+      - {series: 'evenkeel_log_segments{job="evenkeel", instance="e"}', values: 128x60}
+      - {series: 'evenkeel_log_segments_free{job="evenkeel", instance="e"}', values: 5x60}
+      - {series: 'evenkeel_log_free_bytes{job="evenkeel", instance="e"}', values: 21x60}
+      # A store grows beside a cache on disk under a limit of 256 MiB, with refusals from 233.
+      - {series: 'evenkeel_log_live_bytes{job="evenkeel", instance="f"}', values: 222x60}
+      - {series: 'evenkeel_log_size_bytes{job="evenkeel", instance="f"}', values: 256x60}
+      - {series: 'evenkeel_log_segments{job="evenkeel", instance="f"}', values: 64x60}
+      - {series: 'evenkeel_log_segments_free{job="evenkeel", instance="f"}', values: 3x60}
+      - {series: 'evenkeel_log_free_bytes{job="evenkeel", instance="f"}', values: 17x60}
+      - {series: 'evenkeel_keyspace_info{job="evenkeel", instance="f", keyspace="pages", eviction="lru"}', values: 1x60}
+      - {series: 'evenkeel_keyspace_evicts_when_full{job="evenkeel", instance="f", keyspace="pages"}', values: 1x60}
+      - {series: 'evenkeel_keyspace_keys{job="evenkeel", instance="f", keyspace="pages"}', values: 9x60}
+    alert_rule_test:
+      - alertname: EvenkeelDiskNearlyFull
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: evenkeel, instance: a}
+            exp_annotations:
+              summary: The log of a is nearly full, or will be soon.
+              runbook_url: docs/operations/runbook.md#evenkeeldisknearlyfull
+          - exp_labels: {severity: warning, job: evenkeel, instance: b}
+            exp_annotations:
+              summary: The log of b is nearly full, or will be soon.
+              runbook_url: docs/operations/runbook.md#evenkeeldisknearlyfull
+          - exp_labels: {severity: warning, job: evenkeel, instance: c}
+            exp_annotations:
+              summary: The log of c is nearly full, or will be soon.
+              runbook_url: docs/operations/runbook.md#evenkeeldisknearlyfull
+          - exp_labels: {severity: warning, job: evenkeel, instance: d}
+            exp_annotations:
+              summary: The log of d is nearly full, or will be soon.
+              runbook_url: docs/operations/runbook.md#evenkeeldisknearlyfull
+          - exp_labels: {severity: warning, job: evenkeel, instance: e}
+            exp_annotations:
+              summary: The log of e is nearly full, or will be soon.
+              runbook_url: docs/operations/runbook.md#evenkeeldisknearlyfull
+          - exp_labels: {severity: warning, job: evenkeel, instance: f}
+            exp_annotations:
+              summary: The log of f is nearly full, or will be soon.
+              runbook_url: docs/operations/runbook.md#evenkeeldisknearlyfull
+
+  - name: EvenkeelDiskNearlyFull is quiet while the log has space
+    interval: 1m
+    input_series:
+      # An empty log with a limit of 64 MiB.
+      - {series: 'evenkeel_log_live_bytes{job="evenkeel", instance="a"}', values: 0x60}
+      - {series: 'evenkeel_log_size_bytes{job="evenkeel", instance="a"}', values: 4x60}
+      - {series: 'evenkeel_log_segments{job="evenkeel", instance="a"}', values: 1x60}
+      - {series: 'evenkeel_log_segments_free{job="evenkeel", instance="a"}', values: 0x60}
+      - {series: 'evenkeel_log_free_bytes{job="evenkeel", instance="a"}', values: 64x60}
+      # Overwrites have made the files as large as the limit of 256 MiB.
+      - {series: 'evenkeel_log_live_bytes{job="evenkeel", instance="b"}', values: 151x60}
+      - {series: 'evenkeel_log_size_bytes{job="evenkeel", instance="b"}', values: 252x60}
+      - {series: 'evenkeel_log_segments{job="evenkeel", instance="b"}', values: 63x60}
+      - {series: 'evenkeel_log_segments_free{job="evenkeel", instance="b"}', values: 12x60}
+      - {series: 'evenkeel_log_free_bytes{job="evenkeel", instance="b"}', values: 55x60}
+      # A cache on disk has just reached its size under a limit of 64 MiB.
+      - {series: 'evenkeel_log_live_bytes{job="evenkeel", instance="c"}', values: 27x60}
+      - {series: 'evenkeel_log_size_bytes{job="evenkeel", instance="c"}', values: 40x60}
+      - {series: 'evenkeel_log_segments{job="evenkeel", instance="c"}', values: 10x60}
+      - {series: 'evenkeel_log_segments_free{job="evenkeel", instance="c"}', values: 0x60}
+      - {series: 'evenkeel_log_free_bytes{job="evenkeel", instance="c"}', values: 36x60}
+      - {series: 'evenkeel_keyspace_info{job="evenkeel", instance="c", keyspace="pages", eviction="lru"}', values: 1x60}
+      - {series: 'evenkeel_keyspace_evicts_when_full{job="evenkeel", instance="c", keyspace="pages"}', values: 1x60}
+      - {series: 'evenkeel_keyspace_keys{job="evenkeel", instance="c", keyspace="pages"}', values: 9x60}
+      # The same under 256 MiB, with a store in half of the space.
+      - {series: 'evenkeel_log_live_bytes{job="evenkeel", instance="d"}', values: 202x60}
+      - {series: 'evenkeel_log_size_bytes{job="evenkeel", instance="d"}', values: 256x60}
+      - {series: 'evenkeel_log_segments{job="evenkeel", instance="d"}', values: 64x60}
+      - {series: 'evenkeel_log_segments_free{job="evenkeel", instance="d"}', values: 4x60}
+      - {series: 'evenkeel_log_free_bytes{job="evenkeel", instance="d"}', values: 18x60}
+      - {series: 'evenkeel_keyspace_info{job="evenkeel", instance="d", keyspace="pages", eviction="lru"}', values: 1x60}
+      - {series: 'evenkeel_keyspace_evicts_when_full{job="evenkeel", instance="d", keyspace="pages"}', values: 1x60}
+      - {series: 'evenkeel_keyspace_keys{job="evenkeel", instance="d", keyspace="pages"}', values: 9x60}
+      # No limit is known.
+      - {series: 'evenkeel_log_live_bytes{job="evenkeel", instance="e"}', values: 500x60}
+      - {series: 'evenkeel_log_size_bytes{job="evenkeel", instance="e"}', values: 560x60}
+      - {series: 'evenkeel_log_segments{job="evenkeel", instance="e"}', values: 140x60}
+      - {series: 'evenkeel_log_segments_free{job="evenkeel", instance="e"}', values: 0x60}
+    alert_rule_test:
+      - {alertname: EvenkeelDiskNearlyFull, eval_time: 3m, exp_alerts: []}
+      - {alertname: EvenkeelDiskNearlyFull, eval_time: 30m, exp_alerts: []}
+
+  - name: EvenkeelDiskNearlyFull fires early in a fast fill
+    interval: 1m
+    input_series:
+      # The log would be full after 25 minutes.
+      - {series: 'evenkeel_log_live_bytes{job="evenkeel", instance="a"}', values: 0+400x24}
+      - {series: 'evenkeel_log_size_bytes{job="evenkeel", instance="a"}', values: 400+400x24}
+      - {series: 'evenkeel_log_segments{job="evenkeel", instance="a"}', values: 10+10x24}
+      - {series: 'evenkeel_log_segments_free{job="evenkeel", instance="a"}', values: 0x60}
+      - {series: 'evenkeel_log_free_bytes{job="evenkeel", instance="a"}', values: 10000-400x24}
+      # The log would be full after four hours.
+      - {series: 'evenkeel_log_live_bytes{job="evenkeel", instance="b"}', values: 0+40x60}
+      - {series: 'evenkeel_log_size_bytes{job="evenkeel", instance="b"}', values: 400+40x60}
+      - {series: 'evenkeel_log_segments{job="evenkeel", instance="b"}', values: 10+1x60}
+      - {series: 'evenkeel_log_segments_free{job="evenkeel", instance="b"}', values: 0x60}
+      - {series: 'evenkeel_log_free_bytes{job="evenkeel", instance="b"}', values: 10000-40x60}
+      # A cache on disk fills as fast as the first, and will stop by itself.
+      - {series: 'evenkeel_log_live_bytes{job="evenkeel", instance="c"}', values: 0+400x18}
+      - {series: 'evenkeel_log_size_bytes{job="evenkeel", instance="c"}', values: 400+400x18}
+      - {series: 'evenkeel_log_segments{job="evenkeel", instance="c"}', values: 10+10x18}
+      - {series: 'evenkeel_log_segments_free{job="evenkeel", instance="c"}', values: 0x60}
+      - {series: 'evenkeel_log_free_bytes{job="evenkeel", instance="c"}', values: 10000-400x18}
+      - {series: 'evenkeel_keyspace_info{job="evenkeel", instance="c", keyspace="pages", eviction="lru"}', values: 1x60}
+      - {series: 'evenkeel_keyspace_evicts_when_full{job="evenkeel", instance="c", keyspace="pages"}', values: 1x60}
+      - {series: 'evenkeel_keyspace_keys{job="evenkeel", instance="c", keyspace="pages"}', values: 9x60}
+      # A node restarts and loads its shards.
+      - {series: 'evenkeel_log_live_bytes{job="evenkeel", instance="d"}', values: 6000x2 0 1000 3000 6000x30}
+      - {series: 'evenkeel_log_size_bytes{job="evenkeel", instance="d"}', values: 7000x60}
+      - {series: 'evenkeel_log_segments{job="evenkeel", instance="d"}', values: 175x60}
+      - {series: 'evenkeel_log_segments_free{job="evenkeel", instance="d"}', values: 0x60}
+      - {series: 'evenkeel_log_free_bytes{job="evenkeel", instance="d"}', values: 3400x60}
+    alert_rule_test:
+      - {alertname: EvenkeelDiskNearlyFull, eval_time: 4m, exp_alerts: []}
+      - alertname: EvenkeelDiskNearlyFull
+        eval_time: 8m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: evenkeel, instance: a}
+            exp_annotations:
+              summary: The log of a is nearly full, or will be soon.
+              runbook_url: docs/operations/runbook.md#evenkeeldisknearlyfull
       - alertname: EvenkeelDiskNearlyFull
         eval_time: 11m
         exp_alerts:
           - exp_labels: {severity: warning, job: evenkeel, instance: a}
             exp_annotations:
-              summary: Live data fills more than 80 % of the log of a.
+              summary: The log of a is nearly full, or will be soon.
               runbook_url: docs/operations/runbook.md#evenkeeldisknearlyfull
 
   - name: EvenkeelDiskNearlyFull is quiet while a cache on disk makes room
@@ -335,6 +500,8 @@ tests:
       # The cache shares the log with a store. The refusals are old.
       - {series: 'evenkeel_log_live_bytes{job="evenkeel", instance="a"}', values: 90x60}
       - {series: 'evenkeel_log_size_bytes{job="evenkeel", instance="a"}', values: 100x60}
+      - {series: 'evenkeel_log_segments{job="evenkeel", instance="a"}', values: 1000x60}
+      - {series: 'evenkeel_log_segments_free{job="evenkeel", instance="a"}', values: 0x60}
       - {series: 'evenkeel_log_free_bytes{job="evenkeel", instance="a"}', values: 0x60}
       - {series: 'evenkeel_disk_full_refusals_total{job="evenkeel", instance="a"}', values: 7x60}
       - {series: 'evenkeel_keyspace_info{job="evenkeel", instance="a", keyspace="default", eviction="lru"}', values: 1x60}
@@ -347,6 +514,8 @@ tests:
       # The cache evicts only keys with a TTL, and has some.
       - {series: 'evenkeel_log_live_bytes{job="evenkeel", instance="b"}', values: 90x60}
       - {series: 'evenkeel_log_size_bytes{job="evenkeel", instance="b"}', values: 100x60}
+      - {series: 'evenkeel_log_segments{job="evenkeel", instance="b"}', values: 1000x60}
+      - {series: 'evenkeel_log_segments_free{job="evenkeel", instance="b"}', values: 0x60}
       - {series: 'evenkeel_log_free_bytes{job="evenkeel", instance="b"}', values: 0x60}
       - {series: 'evenkeel_keyspace_info{job="evenkeel", instance="b", keyspace="default", eviction="volatile-lru"}', values: 1x60}
       - {series: 'evenkeel_keyspace_evicts_when_full{job="evenkeel", instance="b", keyspace="default"}', values: 1x60}
@@ -361,6 +530,8 @@ tests:
       # The cache is empty, and a store holds the space.
       - {series: 'evenkeel_log_live_bytes{job="evenkeel", instance="a"}', values: 85x60}
       - {series: 'evenkeel_log_size_bytes{job="evenkeel", instance="a"}', values: 100x60}
+      - {series: 'evenkeel_log_segments{job="evenkeel", instance="a"}', values: 1000x60}
+      - {series: 'evenkeel_log_segments_free{job="evenkeel", instance="a"}', values: 0x60}
       - {series: 'evenkeel_log_free_bytes{job="evenkeel", instance="a"}', values: 0x60}
       - {series: 'evenkeel_keyspace_info{job="evenkeel", instance="a", keyspace="default", eviction="lru"}', values: 1x60}
       - {series: 'evenkeel_keyspace_evicts_when_full{job="evenkeel", instance="a", keyspace="default"}', values: 0x60}
@@ -371,6 +542,8 @@ tests:
       # The cache has keys, but other data holds most of the space.
       - {series: 'evenkeel_log_live_bytes{job="evenkeel", instance="b"}', values: 96x60}
       - {series: 'evenkeel_log_size_bytes{job="evenkeel", instance="b"}', values: 100x60}
+      - {series: 'evenkeel_log_segments{job="evenkeel", instance="b"}', values: 1000x60}
+      - {series: 'evenkeel_log_segments_free{job="evenkeel", instance="b"}', values: 0x60}
       - {series: 'evenkeel_log_free_bytes{job="evenkeel", instance="b"}', values: 0x60}
       - {series: 'evenkeel_keyspace_info{job="evenkeel", instance="b", keyspace="pages", eviction="lru"}', values: 1x60}
       - {series: 'evenkeel_keyspace_evicts_when_full{job="evenkeel", instance="b", keyspace="pages"}', values: 1x60}
@@ -378,6 +551,8 @@ tests:
       # The policy deletes no key.
       - {series: 'evenkeel_log_live_bytes{job="evenkeel", instance="c"}', values: 85x60}
       - {series: 'evenkeel_log_size_bytes{job="evenkeel", instance="c"}', values: 100x60}
+      - {series: 'evenkeel_log_segments{job="evenkeel", instance="c"}', values: 1000x60}
+      - {series: 'evenkeel_log_segments_free{job="evenkeel", instance="c"}', values: 0x60}
       - {series: 'evenkeel_log_free_bytes{job="evenkeel", instance="c"}', values: 0x60}
       - {series: 'evenkeel_keyspace_info{job="evenkeel", instance="c", keyspace="default", eviction="none"}', values: 1x60}
       - {series: 'evenkeel_keyspace_evicts_when_full{job="evenkeel", instance="c", keyspace="default"}', values: 1x60}
@@ -386,6 +561,8 @@ tests:
       # The policy deletes only keys with a TTL, and there are none.
       - {series: 'evenkeel_log_live_bytes{job="evenkeel", instance="d"}', values: 85x60}
       - {series: 'evenkeel_log_size_bytes{job="evenkeel", instance="d"}', values: 100x60}
+      - {series: 'evenkeel_log_segments{job="evenkeel", instance="d"}', values: 1000x60}
+      - {series: 'evenkeel_log_segments_free{job="evenkeel", instance="d"}', values: 0x60}
       - {series: 'evenkeel_log_free_bytes{job="evenkeel", instance="d"}', values: 0x60}
       - {series: 'evenkeel_keyspace_info{job="evenkeel", instance="d", keyspace="default", eviction="volatile-ttl"}', values: 1x60}
       - {series: 'evenkeel_keyspace_evicts_when_full{job="evenkeel", instance="d", keyspace="default"}', values: 1x60}
@@ -394,6 +571,8 @@ tests:
       # Writes are refused.
       - {series: 'evenkeel_log_live_bytes{job="evenkeel", instance="e"}', values: 85x60}
       - {series: 'evenkeel_log_size_bytes{job="evenkeel", instance="e"}', values: 100x60}
+      - {series: 'evenkeel_log_segments{job="evenkeel", instance="e"}', values: 1000x60}
+      - {series: 'evenkeel_log_segments_free{job="evenkeel", instance="e"}', values: 0x60}
       - {series: 'evenkeel_log_free_bytes{job="evenkeel", instance="e"}', values: 0x60}
       - {series: 'evenkeel_disk_full_refusals_total{job="evenkeel", instance="e"}', values: 0+1x60}
       - {series: 'evenkeel_keyspace_info{job="evenkeel", instance="e", keyspace="default", eviction="lru"}', values: 1x60}
@@ -402,6 +581,8 @@ tests:
       # A working cache on another node changes nothing.
       - {series: 'evenkeel_log_live_bytes{job="evenkeel", instance="f"}', values: 85x60}
       - {series: 'evenkeel_log_size_bytes{job="evenkeel", instance="f"}', values: 100x60}
+      - {series: 'evenkeel_log_segments{job="evenkeel", instance="f"}', values: 1000x60}
+      - {series: 'evenkeel_log_segments_free{job="evenkeel", instance="f"}', values: 0x60}
       - {series: 'evenkeel_log_free_bytes{job="evenkeel", instance="f"}', values: 0x60}
       - {series: 'evenkeel_keyspace_info{job="evenkeel", instance="f", keyspace="default", eviction="lru"}', values: 1x60}
       - {series: 'evenkeel_keyspace_evicts_when_full{job="evenkeel", instance="f", keyspace="default"}', values: 1x60}
@@ -412,23 +593,23 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: evenkeel, instance: a}
             exp_annotations:
-              summary: Live data fills more than 80 % of the log of a.
+              summary: The log of a is nearly full, or will be soon.
               runbook_url: docs/operations/runbook.md#evenkeeldisknearlyfull
           - exp_labels: {severity: warning, job: evenkeel, instance: b}
             exp_annotations:
-              summary: Live data fills more than 80 % of the log of b.
+              summary: The log of b is nearly full, or will be soon.
               runbook_url: docs/operations/runbook.md#evenkeeldisknearlyfull
           - exp_labels: {severity: warning, job: evenkeel, instance: c}
             exp_annotations:
-              summary: Live data fills more than 80 % of the log of c.
+              summary: The log of c is nearly full, or will be soon.
               runbook_url: docs/operations/runbook.md#evenkeeldisknearlyfull
           - exp_labels: {severity: warning, job: evenkeel, instance: d}
             exp_annotations:
-              summary: Live data fills more than 80 % of the log of d.
+              summary: The log of d is nearly full, or will be soon.
               runbook_url: docs/operations/runbook.md#evenkeeldisknearlyfull
           - exp_labels: {severity: warning, job: evenkeel, instance: e}
             exp_annotations:
-              summary: Live data fills more than 80 % of the log of e.
+              summary: The log of e is nearly full, or will be soon.
               runbook_url: docs/operations/runbook.md#evenkeeldisknearlyfull
 
   - name: EvenkeelDiskFull

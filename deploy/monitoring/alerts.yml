@@ -136,24 +136,49 @@ groups:
 
   - name: evenkeel-storage
     rules:
-      # A cache on disk fills three quarters of the space that other data leaves. While it has keys
-      # to evict, live data therefore passes 95 % only if the other data alone passes 80 %.
+      # The usable space is the limit less seven segments, which are open or reserved for compaction.
+      # The limit is the log's size plus the free bytes outside its files. The files include the free
+      # segments, or about four preallocated ones. Size divided by segments is the size of one.
+      #
+      # The rule fires in these cases, in the order of the expression:
+      # 1. Live data exceeds 95 % of the usable space. A cache on disk fills three quarters of what
+      #    other data leaves, so the other data alone then exceeds 80 %.
+      # 2. Live data exceeds 80 %, or will reach 100 % in 30 minutes. Growth counts from the earlier
+      #    maximum, because the gauge also rises while a restarted node loads its shards.
+      # 3. Compaction cannot keep five segments and a tenth of the log free. The unused ends of
+      #    segments are neither live nor free.
+      # The last two do not apply while a cache on disk has keys to evict and no write is refused.
       - alert: EvenkeelDiskNearlyFull
         expr: |-
-          evenkeel_log_live_bytes / (evenkeel_log_size_bytes + evenkeel_log_free_bytes) > 0.95
-          or evenkeel_log_live_bytes / (evenkeel_log_size_bytes + evenkeel_log_free_bytes) > 0.8
-          unless on (job, instance) (
-            evenkeel_keyspace_evicts_when_full == 1
-            and on (job, instance, keyspace) (
-              evenkeel_keyspace_keys > 0 and on (job, instance, keyspace) evenkeel_keyspace_info{eviction!~"none|volatile-.*"}
-              or evenkeel_keyspace_expiring_keys > 0 and on (job, instance, keyspace) evenkeel_keyspace_info{eviction=~"volatile-.*"}
-            )
-            unless on (job, instance) increase(evenkeel_disk_full_refusals_total[10m]) > 0
+          evenkeel_log_live_bytes / 0.95 > (
+            evenkeel_log_size_bytes - 7 * evenkeel_log_size_bytes / evenkeel_log_segments
+            + clamp_min(evenkeel_log_free_bytes - clamp_min(evenkeel_log_segments_free, 4) * evenkeel_log_size_bytes / evenkeel_log_segments, 0)
           )
-        for: 10m
+          or (
+            (
+              (
+                evenkeel_log_live_bytes + 6 * (evenkeel_log_live_bytes - max_over_time(evenkeel_log_live_bytes[1h] offset 5m))
+                > evenkeel_log_live_bytes / 0.8
+                or evenkeel_log_live_bytes / 0.8
+              ) > (
+                evenkeel_log_size_bytes - 7 * evenkeel_log_size_bytes / evenkeel_log_segments
+                + clamp_min(evenkeel_log_free_bytes - clamp_min(evenkeel_log_segments_free, 4) * evenkeel_log_size_bytes / evenkeel_log_segments, 0)
+              )
+              or max_over_time(evenkeel_log_free_bytes[5m]) < 5 * evenkeel_log_size_bytes / evenkeel_log_segments + 0.1 * evenkeel_log_size_bytes
+            )
+            unless on (job, instance) (
+              evenkeel_keyspace_evicts_when_full == 1
+              and on (job, instance, keyspace) (
+                evenkeel_keyspace_keys > 0 and on (job, instance, keyspace) evenkeel_keyspace_info{eviction!~"none|volatile-.*"}
+                or evenkeel_keyspace_expiring_keys > 0 and on (job, instance, keyspace) evenkeel_keyspace_info{eviction=~"volatile-.*"}
+              )
+              unless on (job, instance) increase(evenkeel_disk_full_refusals_total[10m]) > 0
+            )
+          )
+        for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "Live data fills more than 80 % of the log of {{ $labels.instance }}."
+          summary: "The log of {{ $labels.instance }} is nearly full, or will be soon."
           runbook_url: docs/operations/runbook.md#evenkeeldisknearlyfull
       # A node does not report this condition while eviction can make room.
       - alert: EvenkeelDiskFull
