@@ -2,7 +2,8 @@
 
 use std::ops::Range;
 
-use crate::binary::{TempDir, run};
+use crate::backup_keyspaces::exits_with;
+use crate::binary::{TempDir, incompressible, run};
 use crate::cluster::{Cluster, wait_until};
 use crate::resp::{Reply, Resp, check, words};
 use crate::standalone::Standalone;
@@ -60,11 +61,74 @@ fn a_database_of_the_redis_port_keeps_its_newest_and_its_read_keys() {
 
     let status = run(&["status", "--address", &format!("127.0.0.1:{}", cluster.port)]);
     let status = String::from_utf8_lossy(&status.out);
-    let table = status.split("cache on disk").nth(1).expect("status has the table");
+    let table = status.split("\ncache on disk").nth(1).expect("status has the table");
     assert!(table.lines().any(|row| row.starts_with("default-3") && row.contains('%')), "{status}");
     assert!(!words(client.ask("INFO stats")).contains("evicted_keys:0"));
     let metrics = crate::http::get(cluster.http_port_of(1), "/metrics").text();
     assert!(metrics.contains("evenkeel_keyspace_eviction_age_seconds{keyspace=\"default-3\"}"));
+}
+
+#[test]
+#[ignore = "ci"]
+fn the_databases_stop_evicting_with_database_0_unless_they_were_altered() {
+    let temp = TempDir::new();
+    let shards = ["--set", "cluster.shards=2"];
+    let trial =
+        Cluster::start_with(&temp.path, 1, &[&["--disk-cache", "64MiB"], &shards[..]].concat());
+    assert!(trial.instructions.contains("cache on disk: default, default-1 to default-15\n"));
+    let client = &mut Resp::connect(trial.redis_port_of(1)).unwrap();
+    check(client, "CONFIG SET maxmemory-policy volatile-lru", "OK");
+    check(&mut trial.connect(1), "EVENKEEL KEYSPACE ALTER default-9 WHEN-FULL evict", "OK");
+    trial.stop();
+
+    let limit = ["--set", "storage.disk_bytes_max=64MiB"];
+    let store = Cluster::start_with(&temp.path, 1, &[limit, shards].concat());
+    let stores = "store: default, default-1 to default-8, default-10 to default-15\n";
+    assert!(store.instructions.contains(stores), "{}", store.instructions);
+    assert!(store.stderr().contains("runs as a store"), "{}", store.stderr());
+    assert!(store.stderr().contains("evict keys: default-9;"), "{}", store.stderr());
+    let address = format!("127.0.0.1:{}", store.port);
+    for command in [&["status"][..], &["keyspace", "list"]] {
+        let output = run(&[command, &["--address", &address]].concat());
+        let output = String::from_utf8_lossy(&output.out);
+        let row_of = |name| output.lines().find(|row| row.split(' ').any(|cell| cell == name));
+        let purposes =
+            [("default", "store"), ("shared", "cache in memory"), ("default-9", "cache on disk")];
+        for (name, purpose) in purposes {
+            assert!(row_of(name).is_some_and(|row| row.ends_with(purpose)), "{name}: {output}");
+        }
+    }
+
+    let client = &mut Resp::connect(store.redis_port_of(1)).unwrap();
+    for (database, policy) in [(9, "volatile-"), (3, "noeviction")] {
+        check(client, &format!("SELECT {database}"), "OK");
+        assert!(words(client.ask("CONFIG GET maxmemory-policy")).contains(policy));
+        assert!(words(client.ask("INFO memory")).contains(&format!("maxmemory_policy:{policy}")));
+    }
+    let mut write = |number: &usize| {
+        let key = format!("page:{number}");
+        let page = incompressible(*number as u64, PAGE_SIZE);
+        client.call(&[b"SET", key.as_bytes(), &page, b"EX", b"3600"]).unwrap() == ok()
+    };
+    let stored_count = (0..900).take_while(&mut write).count();
+    assert!((300..900).contains(&stored_count), "{stored_count} pages were accepted");
+    assert_eq!(count_pages(client, 0..stored_count), stored_count);
+}
+
+#[test]
+#[ignore = "ci"]
+fn a_store_does_not_become_a_cache_with_another_keyspace_or_by_a_flag() {
+    let temp = TempDir::new();
+    let store = Cluster::start_small(&temp.path, 1);
+    check(&mut store.connect(1), "EVENKEEL KEYSPACE ALTER default WHEN-FULL evict", "OK");
+    let client = &mut Resp::connect(store.redis_port_of(1)).unwrap();
+    check(client, "SELECT 3", "OK");
+    assert!(words(client.ask("CONFIG GET maxmemory-policy")).ends_with("noeviction"));
+    store.stop();
+
+    let dir = temp.path.to_str().unwrap();
+    let refusal = exits_with(2, run(&["up", "--nodes", "1", "--dir", dir, "--disk-cache", "1GiB"]));
+    assert!(refusal.contains("holds a store"), "{refusal}");
 }
 
 #[test]

@@ -38,8 +38,8 @@ pub(crate) struct UpArguments {
     #[arg(long, value_name = "NAME", value_parser = keyspace_name)]
     pub keyspace: Option<String>,
     /// Make `default` and its Redis databases a cache on disk, which takes at most this much on each
-    /// node, such as 10GiB. Pass it at every start. Sets `keyspaces.default.when_full` and
-    /// `storage.disk_bytes_max`.
+    /// node, such as 10GiB. Pass it at every start, from the first one on: without it they are a
+    /// store. Sets `keyspaces.default.when_full` and `storage.disk_bytes_max`.
     #[arg(long, value_name = "SIZE", conflicts_with = "keyspace", value_parser = disk_size)]
     pub disk_cache: Option<ByteSize>,
     /// Turn on TLS and authentication, with a CA, certificates and an admin key that are created in

@@ -110,7 +110,10 @@ async fn write_backup(
 ) -> Result<Report, Failure> {
     let log = export.report().clone();
     let entries = export.keyspaces();
-    let mut definitions = Vec::from_iter(entries.iter().map(definition));
+    // The configuration of `default` is unknown here, and a restore must not begin to evict unasked.
+    let of_default = export.built_in()[0].when_full().unwrap_or_default();
+    let in_effect = entries.iter().map(|entry| entry.in_effect(&entries, of_default));
+    let mut definitions = Vec::from_iter(in_effect.map(|entry| definition(&entry)));
     for (number, altered) in (0..).zip(export.built_in()) {
         definitions.extend(Keyspace::built_in(
             KEYSPACE_NAMES[usize::from(number)],

@@ -151,8 +151,8 @@ async fn execute(command: &KeyspaceCommand) -> Result<(), Failure> {
         KeyspaceCommand::Alter { keyspace, settings, reset, target } => {
             if *settings == Alterable::default() && !reset {
                 return Err(Failure::new(Exit::Usage, "no setting to change was given").hint(
-                    "Use --replicas, --memory-max, --eviction, --default-ttl, --ttl-jitter-percent, --acks, \
-                     --consistency or --split-size.",
+                    "Use --replicas, --memory-max, --when-full, --eviction, --default-ttl, \
+                     --ttl-jitter-percent, --acks, --consistency or --split-size.",
                 ));
             }
             let (mut connection, keyspaces) = open(target).await?;
@@ -281,6 +281,7 @@ fn format_list(keyspaces: &[Keyspace]) -> String {
         "conflicts",
         "consistency",
         "partitioner",
+        "purpose",
     ];
     let optional = |setting: &Option<String>| setting.as_deref().unwrap_or("-").to_owned();
     let mut table = vec![titles.map(str::to_owned)];
@@ -301,6 +302,7 @@ fn format_list(keyspaces: &[Keyspace]) -> String {
             optional(&keyspace.conflicts),
             optional(&keyspace.consistency),
             optional(&keyspace.partitioner),
+            keyspace.purpose().to_owned(),
         ]
     }));
     let mut text = String::new();

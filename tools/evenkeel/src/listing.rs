@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use evenkeel_client::Denial;
-use evenkeel_node::api::redis_port::is_database;
+use evenkeel_node::api::redis_port::{is_database, split_name};
 use evenkeel_node::api::{KEYSPACE_NAMES, Mode, WhenFull, printable};
 use evenkeel_wire::reply::Reply;
 use serde::Serialize;
@@ -86,6 +86,24 @@ impl Keyspace {
 
     pub(crate) fn is_cache_on_disk(&self) -> bool {
         self.when_full.as_deref() == Some(WhenFull::Evict.name())
+    }
+
+    /// Says whether the keyspace keeps its keys or evicts them.
+    pub(crate) fn purpose(&self) -> &'static str {
+        match self.replication.parse().map(Mode::is_durable) {
+            Ok(true) if self.is_cache_on_disk() => "cache on disk",
+            Ok(true) => "store",
+            Ok(false) => "cache in memory",
+            Err(_) => "unknown",
+        }
+    }
+
+    /// Returns whether this is one of databases 1 to 15, and has another purpose than its database 0.
+    pub(crate) fn differs_from_first_database(&self, all: &[Keyspace]) -> bool {
+        let Some((first, _)) = split_name(&self.name).filter(|_| self.is_database()) else {
+            return false;
+        };
+        all.iter().any(|other| other.name == first && other.purpose() != self.purpose())
     }
 
     pub(crate) fn uses_consensus(&self) -> bool {

@@ -485,7 +485,8 @@ fn write_upgrade(text: &mut String, status: &ClusterStatus) {
     }
 }
 
-/// Appends a table of the keyspaces, with the totals of the reachable nodes. It omits empty databases.
+/// Appends a table of the keyspaces, with the totals of the reachable nodes. It omits the empty
+/// databases that have the purpose of their database 0.
 fn write_keyspaces(text: &mut String, status: &ClusterStatus) {
     if status.keyspaces.is_empty() {
         return;
@@ -497,12 +498,14 @@ fn write_keyspaces(text: &mut String, status: &ClusterStatus) {
         "shards with a leader",
         "keys (all copies)",
         "memory",
+        "purpose",
     ];
     let mut table = vec![titles.map(str::to_owned)];
     for keyspace in &status.keyspaces {
         let nodes = status.nodes.iter().filter_map(|node| node.details.as_ref());
         let usage = nodes.flat_map(|node| &node.keyspaces).filter(|it| it.name == keyspace.name);
-        if keyspace.is_database() && usage.clone().all(|it| it.keys == 0) {
+        let is_unused = keyspace.is_database() && usage.clone().all(|it| it.keys == 0);
+        if is_unused && !keyspace.differs_from_first_database(&status.keyspaces) {
             continue;
         }
         let with_leader = match keyspace.is(Mode::MultiMaster) {
@@ -518,6 +521,7 @@ fn write_keyspaces(text: &mut String, status: &ClusterStatus) {
             if_sharded(keyspace, with_leader),
             usage.clone().map(|it| it.keys).sum::<u64>().to_string(),
             mib(usage.map(|it| it.memory_bytes).sum()),
+            keyspace.purpose().to_owned(),
         ]);
     }
     write_table(text, &table);

@@ -10,14 +10,14 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use evenkeel_client::Denial;
-use evenkeel_node::api::KEYSPACE_DEFAULT;
+use evenkeel_node::api::{KEYSPACE_DEFAULT, WhenFull};
 use evenkeel_runtime::process::{self, Hangups};
 use evenkeel_runtime::{Either, block_on, clock, either, random_u64, sleep};
 use evenkeel_wire::error::ErrorKind;
 use futures_util::future::join_all;
 
 use self::child::NodeProcess;
-use self::cluster_dir::ClusterDir;
+use self::cluster_dir::{ClusterDir, Purpose};
 use self::ports::{Addresses, Choice};
 use crate::arguments::UpArguments;
 use crate::config::{self, ByteSize, Config, ConfigError, Environment, Mode, Override};
@@ -62,6 +62,7 @@ async fn up(arguments: &UpArguments) -> Result<(), Failure> {
     if cluster_dir.is_new() {
         keyspaces::check_initial_of_new_cluster(&plans[0])?;
     }
+    check_purpose(arguments, &plans[0].config, &mut cluster_dir)?;
     cluster_dir.claim()?;
     if cluster_dir.is_secure() {
         security::prepare(&cluster_dir, &plans)?;
@@ -79,6 +80,37 @@ async fn up(arguments: &UpArguments) -> Result<(), Failure> {
     match outcome {
         Either::Left(()) => Ok(()),
         Either::Right(failure) => Err(failure),
+    }
+}
+
+/// Records the purpose of a new cluster, and refuses to turn an existing store into a cache.
+fn check_purpose(
+    arguments: &UpArguments,
+    config: &Config,
+    cluster_dir: &mut ClusterDir,
+) -> Result<(), Failure> {
+    let evicts = WhenFull::from(config.keyspaces.default.when_full) == WhenFull::Evict;
+    if cluster_dir.is_new() {
+        cluster_dir.set_purpose(if evicts { Purpose::DiskCache } else { Purpose::Store });
+    }
+
+    let dir = cluster_dir.dir().display();
+    match cluster_dir.purpose() {
+        Some(Purpose::Store) if arguments.disk_cache.is_some() => {
+            let message = format!("`{dir}` holds a store, and --disk-cache would delete its keys");
+            Err(Failure::new(Exit::Usage, message).hint(
+                "Choose another --dir. To let one of its keyspaces evict, start it with `--set \
+                 storage.disk_bytes_max=SIZE` and run `evenkeel keyspace alter NAME --when-full evict`.",
+            ))
+        }
+        Some(Purpose::DiskCache) if !evicts => {
+            print_notice(&format!(
+                "`{dir}` was created as a cache on disk; without --disk-cache it runs as a store, \
+                 which refuses writes when it is full"
+            ));
+            Ok(())
+        }
+        _ => Ok(()),
     }
 }
 

@@ -125,6 +125,9 @@ pub const VERSION_VALKEY_9: u32 = 5;
 /// The first cluster version that has sparse strings, and dumps and restores a large value in parts.
 #[doc(hidden)]
 pub const VERSION_LARGE_VALUES: u32 = 5;
+/// The first cluster version that has `KeyspaceEntry::inherits_eviction`.
+#[doc(hidden)]
+pub const VERSION_INHERITED_EVICTION: u32 = 6;
 /// The highest cluster version that this release supports.
 pub const VERSION_SUPPORTED: u32 = 6;
 
@@ -220,6 +223,10 @@ pub struct KeyspaceEntry {
     pub eviction: String,
     /// What a Paxos or Raft keyspace does when it is full.
     pub when_full: WhenFull,
+    /// The keyspace is a database that has copied `when_full: evict` from its database 0, and evicts
+    /// only while that one does. See `in_effect`.
+    #[doc(hidden)]
+    pub inherits_eviction: bool,
     /// The TTL of a key that is written without one, in milliseconds, or 0 for none.
     pub default_ttl_ms: u64,
     /// The percentage by which a relative TTL is shortened at most.
@@ -519,6 +526,9 @@ impl KeyspaceEntry {
         options::check_eviction(&self.eviction, map.catalog.version)?;
         self.when_full.check_policy(self.mode, &self.eviction)?;
         self.when_full.validate(self.mode, map.catalog.version)?;
+        if self.inherits_eviction && map.catalog.version < VERSION_INHERITED_EVICTION {
+            return Err(CatalogError::VersionTooLow { needed: VERSION_INHERITED_EVICTION }.into());
+        }
         if self.shards.is_empty() != (self.mode == Mode::Local)
             || usize::from(SHARD_COUNT_MAX) < self.shards.len()
         {

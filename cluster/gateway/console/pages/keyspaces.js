@@ -84,6 +84,7 @@ function keyspaceTable(keyspaces, refresh) {
     keyspaces,
     [
       { title: "Name", cell: nameCell },
+      { title: "Purpose", kind: "nowrap", cell: purpose },
       { title: "Replication", cell: replicationCell },
       { title: "Replicas", kind: "number", cell: (it) => (it.shards ? String(it.replicas) : NONE) },
       { title: "Shards", kind: "number", cell: shardsCell },
@@ -137,9 +138,14 @@ function nameCell({ name, number, redis_database: isDatabase }) {
 }
 
 /** @param {Keyspace} keyspace */
-function replicationCell({ replication, when_full: whenFull, acks, conflicts, consistency }) {
-  const kind = whenFull === "evict" && "cache on disk";
-  const options = [kind, acks && `${acks} acks`, conflicts, consistency].filter(Boolean).join(", ");
+function purpose({ replication, when_full: whenFull }) {
+  if (replication === "primary-replica" || replication === "local") return "Cache in memory";
+  return whenFull === "evict" ? "Cache on disk" : "Store";
+}
+
+/** @param {Keyspace} keyspace */
+function replicationCell({ replication, acks, conflicts, consistency }) {
+  const options = [acks && `${acks} acks`, conflicts, consistency].filter(Boolean).join(", ");
   return [badge("plain", replication), h("div", { class: "muted detail" }, options)];
 }
 

@@ -60,18 +60,19 @@ pub(crate) fn execute<S: Service>(
     let (shared, node) = (ctx.shared, ctx.shared.service.node()?);
     Some(match command {
         Command::Info { .. } => {
-            let (databases, sections) = (databases(&node, &first.name), super::info::sections(ctx));
-            ctx.defer(info(Rc::clone(shared), node, databases, sections))
+            let databases = databases(&node, &first.name);
+            let environment = environment(ctx, &databases);
+            let sections = super::info::sections(ctx);
+            ctx.defer(info(Rc::clone(shared), node, environment, databases, sections))
         }
         Command::Config(ConfigCommand::Get { patterns }) => {
             let notifications = shared.redis_notifications();
             let settings = Settings { notifications, ..shared.settings.borrow().clone() };
-            let environment = environment(shared, &databases(&node, &first.name));
+            let environment = environment(ctx, &databases(&node, &first.name));
             Outcome::Reply(config::get(&settings, &environment, &Vec::from_iter(patterns.iter())))
         }
         Command::Config(ConfigCommand::Set { .. }) => {
-            let keyspaces =
-                Vec::from_iter(databases(&node, &first.name).into_iter().map(|it| it.1));
+            let keyspaces = selected_first(ctx, &databases(&node, &first.name));
             config::set(ctx, &keyspaces, KeyspaceInfo::total_budget(&keyspaces))
         }
         _ => return None,
@@ -108,15 +109,30 @@ fn databases(node: &Node, first: &str) -> Vec<(u8, KeyspaceInfo)> {
     databases
 }
 
-/// Returns the eviction policy of a client's database 0. Job queues check that it is `noeviction`, which
+/// Returns the eviction policy of a client's database. Job queues check that it is `noeviction`, which
 /// is true of a durable keyspace that refuses writes when it is full.
 pub(super) fn policy_name(keyspace: Option<&KeyspaceInfo>) -> String {
     let cache = keyspace.filter(|keyspace| keyspace.is_cache());
     settings::redis_policy(cache.map(|cache| cache.status.eviction))
 }
 
-fn environment<S>(shared: &Shared<S>, databases: &[(u8, KeyspaceInfo)]) -> Environment {
-    let keyspaces = Vec::from_iter(databases.iter().map(|(_, keyspace)| keyspace.clone()));
+/// Returns the keyspaces of the databases, beginning with the selected one or else with database 0.
+fn selected_first<S: Service>(
+    ctx: &CommandContext<'_, S>,
+    databases: &[(u8, KeyspaceInfo)],
+) -> Vec<KeyspaceInfo> {
+    let mut keyspaces = Vec::from_iter(databases.iter().map(|(_, keyspace)| keyspace.clone()));
+    let selected = keyspaces.iter().position(|keyspace| keyspace.number == ctx.session.keyspace);
+    keyspaces.rotate_left(selected.unwrap_or(0));
+    keyspaces
+}
+
+fn environment<S: Service>(
+    ctx: &CommandContext<'_, S>,
+    databases: &[(u8, KeyspaceInfo)],
+) -> Environment {
+    let shared = ctx.shared;
+    let keyspaces = selected_first(ctx, databases);
     Environment {
         listen: shared.redis_listen.get().unwrap_or(shared.listen),
         memory_max: KeyspaceInfo::total_budget(&keyspaces),
@@ -130,6 +146,7 @@ fn environment<S>(shared: &Shared<S>, databases: &[(u8, KeyspaceInfo)]) -> Envir
 async fn info<S: Service>(
     shared: Rc<Shared<S>>,
     node: Rc<Node>,
+    environment: Environment,
     mut databases: Vec<(u8, KeyspaceInfo)>,
     sections: Vec<Bytes>,
 ) -> Reply {
@@ -140,7 +157,7 @@ async fn info<S: Service>(
             databases.iter_mut().map(|(_, keyspace)| count_keys(&node, &own_name, keyspace));
         let _or_local_counts = timeout(COUNT_TIMEOUT, join_all(counts)).await;
     }
-    let Environment { listen, ref policy_name, .. } = environment(&shared, &databases);
+    let Environment { listen, ref policy_name, .. } = environment;
     databases.retain(|(_, keyspace)| !keyspace.is_unused_database());
     let keyspaces = &Vec::from_iter(databases.into_iter().map(|(database, mut keyspace)| {
         keyspace.number = database;

@@ -1,8 +1,9 @@
 //! What a node may do only once all members understand it.
 
 use evenkeel_core::placement::catalog::{
-    VERSION_BULK_WORK, VERSION_COMPACT, VERSION_FOLDS, VERSION_LARGE_VALUES, VERSION_ONE_FAILURE,
-    VERSION_RUNS, VERSION_SETTINGS, VERSION_WARM_RESTARTS,
+    VERSION_BULK_WORK, VERSION_COMPACT, VERSION_FOLDS, VERSION_INHERITED_EVICTION,
+    VERSION_LARGE_VALUES, VERSION_ONE_FAILURE, VERSION_RUNS, VERSION_SETTINGS,
+    VERSION_WARM_RESTARTS,
 };
 
 /// A feature that needs a cluster version.
@@ -30,6 +31,8 @@ pub(crate) enum Feature {
     Folds,
     /// The sweeper collects the chunks that a collection no longer uses.
     GarbageCollection,
+    /// A database that is created as a cache on disk stops evicting when its database 0 does.
+    InheritedEviction,
     /// A shard's part of a transaction may take several log entries.
     LargeTransactions,
     /// A string can exceed `STRING_SIZE_MAX`, and a large value is dumped and restored in parts.
@@ -76,6 +79,7 @@ impl Feature {
             Feature::CacheDecisions | Feature::Receipts | Feature::ResentBatches => {
                 VERSION_ONE_FAILURE
             }
+            Feature::InheritedEviction => VERSION_INHERITED_EVICTION,
             Feature::LargeValues => VERSION_LARGE_VALUES,
             Feature::Runs => VERSION_RUNS,
             Feature::WarmRestarts => VERSION_WARM_RESTARTS,

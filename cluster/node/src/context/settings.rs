@@ -42,7 +42,8 @@ pub(crate) struct SettingsTable {
     altered: RefCell<[AlteredSettings; 2]>,
     /// The result of those two.
     built_in: [Cell<KeyspaceSettings>; 2],
-    created: RefCell<BTreeMap<KeyspaceId, KeyspaceSettings>>,
+    /// By whether `default` evicts, because its databases may depend on that.
+    created: RefCell<BTreeMap<KeyspaceId, [KeyspaceSettings; 2]>>,
 }
 
 impl KeyspaceSettings {
@@ -114,7 +115,10 @@ impl SettingsTable {
     pub(crate) fn of(&self, keyspace: KeyspaceId) -> KeyspaceSettings {
         match keyspace {
             DEFAULT_ID => self.built_in(0),
-            _ => self.created.borrow().get(&keyspace).copied().unwrap_or_default(),
+            _ => {
+                let case = usize::from(self.built_in(0).when_full == WhenFull::Evict);
+                self.created.borrow().get(&keyspace).map(|cases| cases[case]).unwrap_or_default()
+            }
         }
     }
 
@@ -175,9 +179,12 @@ impl SettingsTable {
     }
 
     pub(super) fn follow(&self, catalog: &Catalog) {
-        let created =
-            catalog.keyspaces().iter().map(|entry| (entry.id, KeyspaceSettings::of(entry)));
-        self.created.replace(created.collect());
+        let all = catalog.keyspaces();
+        let cases_of = |entry: &KeyspaceEntry| {
+            [WhenFull::Refuse, WhenFull::Evict]
+                .map(|default| KeyspaceSettings::of(&entry.in_effect(all, default)))
+        };
+        self.created.replace(all.iter().map(|entry| (entry.id, cases_of(entry))).collect());
         self.altered.replace(catalog.built_in().clone());
         self.update_built_in();
     }

@@ -266,7 +266,7 @@ impl Node {
                 entry.number,
                 entry.mode,
                 status,
-                KeyspaceSettings::of(entry),
+                self.context.settings().of(entry.id),
             )
         }
     }

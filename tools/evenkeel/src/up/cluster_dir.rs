@@ -40,6 +40,17 @@ struct Manifest {
     /// Whether `up` sets `node.memory_max`. Omitted if false.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     limits_memory: bool,
+    /// What `default` was at the first start. Releases before 0.5.0 did not record it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    purpose: Option<Purpose>,
+}
+
+/// Whether the durable keyspace `default` keeps its keys.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(super) enum Purpose {
+    Store,
+    DiskCache,
 }
 
 impl Manifest {
@@ -83,6 +94,7 @@ impl ClusterDir {
             port,
             secure: false,
             limits_memory: false,
+            purpose: None,
         };
         if is_missing_or_empty(&dir)? {
             return Ok(ClusterDir { dir, manifest, lock: None });
@@ -136,6 +148,16 @@ impl ClusterDir {
 
     pub(super) fn limits_memory(&self) -> bool {
         self.manifest.limits_memory
+    }
+
+    /// Records the purpose of a new cluster.
+    pub(super) fn set_purpose(&mut self, purpose: Purpose) {
+        assert!(self.is_new(), "a directory keeps the purpose for which it was created");
+        self.manifest.purpose = Some(purpose);
+    }
+
+    pub(super) fn purpose(&self) -> Option<Purpose> {
+        self.manifest.purpose
     }
 
     pub(super) fn is_secure(&self) -> bool {

@@ -37,6 +37,9 @@ pub(super) fn text(plans: &[NodePlan], cluster_dir: &ClusterDir, keyspaces: &[Ke
         let cli = format!("`evenkeel get` and `set` need `--keyspace {initial}`");
         rows.push(("keyspace", format!("Redis clients start in `{initial}`; {cli}")));
     }
+    for (index, line) in keyspaces::purposes(keyspaces).into_iter().enumerate() {
+        rows.push((if index == 0 { "keyspaces" } else { "" }, line));
+    }
     if keyspaces.first().is_some_and(Keyspace::is_cache_on_disk) {
         let room = match plans[0].config.storage.disk_bytes_max {
             ByteSize(0) => "the disk is full".to_owned(),
@@ -102,7 +105,7 @@ fn ready_line(plans: &[NodePlan], cluster_dir: &ClusterDir, keyspaces: &[Keyspac
         "ready: {} {nodes}; {how}{ports}; keyspaces {}; data in {}; \
          stop with Ctrl-C or `kill {}`",
         plans.len(),
-        keyspaces::summary(keyspaces),
+        keyspaces::summary(&plans[0].config, keyspaces),
         cluster_dir.dir().display(),
         std::process::id()
     )

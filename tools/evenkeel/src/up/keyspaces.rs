@@ -1,17 +1,23 @@
 //! Tells the user of `evenkeel up` which keyspaces the cluster has, and checks the initial one.
 
+use std::collections::BTreeMap;
+
 use evenkeel_node::api::keyspace_limits::MEMORY_BYTES_DEFAULT;
-use evenkeel_node::api::redis_port::{DATABASE_COUNT, VERSION_REDIS_PORT, database_name};
+use evenkeel_node::api::redis_port::{
+    DATABASE_COUNT, VERSION_REDIS_PORT, database_name, split_name,
+};
 use evenkeel_node::api::{KEYSPACE_NAMES, SHARED_NAME};
 use evenkeel_runtime::{clock, sleep};
 
 use super::{NodePlan, READY_POLL_INTERVAL};
+use crate::config::Config;
 use crate::config::memory::AUTO;
 use crate::connection::replies::Info;
 use crate::failure::{Exit, Failure};
 use crate::keyspace::Keyspace;
 use crate::output::print_notice;
 use crate::serve::difference_warning;
+use crate::status::abridged;
 use crate::{listing, memory};
 
 /// How long to wait for declared keyspaces and for leaders. The nodes keep trying afterwards.
@@ -22,7 +28,7 @@ const CATCH_UP_US_MAX: u64 = 3_000_000;
 const NAMED_COUNT_MAX: usize = 8;
 
 /// Waits until every node knows the declared keyspaces, the databases and a leader for each shard.
-/// Returns the keyspaces other than those databases, even if that takes too long.
+/// Returns the keyspaces, even if that takes too long.
 pub(super) async fn until_usable(plans: &[NodePlan]) -> Vec<Keyspace> {
     let deadline = clock::monotonic_us() + WAIT_US_MAX;
     let alter_deadline = clock::monotonic_us() + CATCH_UP_US_MAX;
@@ -42,9 +48,13 @@ pub(super) async fn until_usable(plans: &[NodePlan]) -> Vec<Keyspace> {
             sleep(READY_POLL_INTERVAL).await;
         }
     }
-    let declared = &plans[0].config.keyspaces.declared.0;
-    keyspaces.retain(|keyspace| !keyspace.is_database() || declared.contains_key(&keyspace.name));
     keyspaces
+}
+
+/// Returns the keyspaces other than the databases that the nodes have created by themselves.
+fn without_databases<'a>(config: &Config, keyspaces: &'a [Keyspace]) -> Vec<&'a Keyspace> {
+    let is_declared = |name| config.keyspaces.declared.0.contains_key(name);
+    keyspaces.iter().filter(|it| !it.is_database() || is_declared(&it.name)).collect()
 }
 
 /// The nodes of a new cluster alter `shared` just after their start.
@@ -136,15 +146,59 @@ pub(super) fn print_warnings(plans: &[NodePlan], keyspaces: &[Keyspace]) {
             print_notice(&difference_warning(name, &differences));
         }
     }
-    let others = keyspaces.iter().filter(|keyspace| keyspace.id.is_some());
+    if let Some(warning) = evicting_databases(keyspaces) {
+        print_notice(&warning);
+    }
+    let others = without_databases(config, keyspaces).into_iter().filter(|it| it.id.is_some());
     let others = others.map(|keyspace| keyspace.own_budget().0).fold(0, u64::saturating_add);
     if let Some(warning) = memory::shortage(config, others, plans.len() as u64) {
         print_notice(&warning);
     }
 }
 
+/// Returns a warning if databases evict keys from disk although their database 0 does not.
+fn evicting_databases(keyspaces: &[Keyspace]) -> Option<String> {
+    let evicts =
+        |it: &&Keyspace| it.is_cache_on_disk() && it.differs_from_first_database(keyspaces);
+    let names = Vec::from_iter(keyspaces.iter().filter(evicts).map(|it| it.name.as_str()));
+    let example = names.first()?;
+    Some(format!(
+        "unlike database 0, these are caches on disk and evict keys: {}; `evenkeel keyspace alter \
+         {example} --when-full refuse` makes one a store",
+        abridged(&names)
+    ))
+}
+
+/// Returns one line for each purpose, which names its keyspaces.
+pub(super) fn purposes(keyspaces: &[Keyspace]) -> Vec<String> {
+    let mut by_purpose: BTreeMap<&str, Vec<&Keyspace>> = BTreeMap::new();
+    for keyspace in keyspaces {
+        by_purpose.entry(keyspace.purpose()).or_default().push(keyspace);
+    }
+    let describe = |(purpose, all): (&str, Vec<&Keyspace>)| format!("{purpose}: {}", list(&all));
+    by_purpose.into_iter().rev().map(describe).collect()
+}
+
+/// Lists keyspaces, and databases with consecutive numbers as one range.
+fn list(keyspaces: &[&Keyspace]) -> String {
+    let mut sorted = Vec::from_iter(keyspaces.iter().map(|keyspace| {
+        split_name(&keyspace.name).filter(|_| keyspace.is_database()).unwrap_or((&keyspace.name, 0))
+    }));
+    sorted.sort_unstable();
+
+    let runs = sorted.chunk_by(|one, next| one.0 == next.0 && one.1 != 0 && one.1 + 1 == next.1);
+    let describe = |run: &[(&str, u8)]| match *run {
+        [(name, first), .., (_, last)] => {
+            format!("{} to {}", database_name(name, first), database_name(name, last))
+        }
+        _ => database_name(run[0].0, run[0].1),
+    };
+    abridged(&Vec::from_iter(runs.map(describe)))
+}
+
 /// Returns the keyspaces for the `ready:` line.
-pub(super) fn summary(keyspaces: &[Keyspace]) -> String {
+pub(super) fn summary(config: &Config, keyspaces: &[Keyspace]) -> String {
+    let keyspaces = without_databases(config, keyspaces);
     if keyspaces.is_empty() {
         return "unknown".to_owned();
     }

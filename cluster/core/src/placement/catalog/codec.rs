@@ -130,6 +130,8 @@ struct KeyspaceProto {
     is_ordered: bool,
     #[prost(bool, tag = "17")]
     evicts_when_full: bool,
+    #[prost(bool, tag = "18")]
+    inherits_eviction: bool,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -496,6 +498,7 @@ impl KeyspaceProto {
             ttl_jitter_percent: keyspace.ttl_jitter_percent.into(),
             is_ordered: keyspace.is_ordered,
             evicts_when_full: keyspace.when_full == WhenFull::Evict,
+            inherits_eviction: keyspace.inherits_eviction,
             shards: keyspace.shards.iter().map(shard).collect(),
         }
     }
@@ -531,6 +534,7 @@ impl KeyspaceProto {
             ttl_jitter_percent: self.ttl_jitter_percent.try_into().ok()?,
             is_ordered: self.is_ordered,
             when_full: WhenFull::of(self.evicts_when_full),
+            inherits_eviction: self.inherits_eviction,
             shards: self.shards.into_iter().map(shard).collect(),
         })
     }

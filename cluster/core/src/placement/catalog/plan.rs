@@ -136,6 +136,7 @@ fn new_entry(
         memory_bytes_max: options.memory_bytes_max.unwrap_or(MEMORY_BYTES_DEFAULT),
         eviction: options.eviction.as_deref().unwrap_or(EVICTION_DEFAULT).to_owned(),
         when_full: options.when_full.unwrap_or_default(),
+        inherits_eviction: false,
         default_ttl_ms: options.default_ttl_ms.unwrap_or(0),
         ttl_jitter_percent: options.ttl_jitter_percent.unwrap_or(0),
         is_ordered: options.is_ordered == Some(true)
@@ -208,6 +209,7 @@ pub fn alter_among(
     }
     let mut new = old.clone();
     new.when_full = options.when_full.unwrap_or(old.when_full);
+    new.inherits_eviction &= options.when_full.is_none();
     new.split_size = options.split_size.unwrap_or(old.split_size);
     new.replicas = options.replicas.unwrap_or(old.replicas);
     new.memory_bytes_max = options.memory_bytes_max.unwrap_or(old.memory_bytes_max);

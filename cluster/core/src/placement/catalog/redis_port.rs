@@ -1,11 +1,12 @@
 //! What the nodes share so that their `listen.redis` ports act as one Redis server: the keyspaces of
 //! its databases, and its state.
 
-use alloc::borrow::ToOwned;
+use alloc::borrow::{Cow, ToOwned};
 use alloc::format;
 use alloc::string::String;
 
-use super::Catalog;
+use super::plan::EVICTION_DEFAULT;
+use super::{Catalog, KeyspaceEntry, WhenFull};
 
 /// The cluster version that adds `RedisState`, and from which nodes create databases.
 pub const VERSION_REDIS_PORT: u32 = 4;
@@ -29,6 +30,32 @@ impl Catalog {
     #[doc(hidden)]
     pub fn redis_state(&self) -> &RedisState {
         &self.redis_state
+    }
+}
+
+impl KeyspaceEntry {
+    /// Returns the settings that apply now, given the keyspaces of the catalog and the setting of
+    /// `default`. Only eviction ends with that of database 0: a store never begins to evict because
+    /// another keyspace does.
+    #[doc(hidden)]
+    pub fn in_effect(&self, all: &[KeyspaceEntry], default: WhenFull) -> Cow<'_, KeyspaceEntry> {
+        let Some((first, _)) = split_name(&self.name).filter(|_| self.inherits_eviction) else {
+            return Cow::Borrowed(self);
+        };
+        let of_first = match all.iter().find(|entry| entry.name == first) {
+            Some(entry) => entry.in_effect(all, default).when_full,
+            None if first == "default" => default,
+            None => WhenFull::Refuse,
+        };
+        if of_first == WhenFull::Evict {
+            return Cow::Borrowed(self);
+        }
+
+        let mut store = KeyspaceEntry { when_full: WhenFull::Refuse, ..self.clone() };
+        if store.when_full.check_policy(store.mode, &store.eviction).is_err() {
+            store.eviction = EVICTION_DEFAULT.to_owned();
+        }
+        Cow::Owned(store)
     }
 }
 

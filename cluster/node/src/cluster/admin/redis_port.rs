@@ -7,7 +7,7 @@ use evenkeel_core::placement::catalog::redis_port::{
 };
 use evenkeel_core::placement::catalog::{
     Change, KeyspaceOptions, MEMORY_BYTES_MIN, Mode, NUMBER_MIN, Partitioner, VERSION_SETTINGS,
-    plan,
+    WhenFull, plan,
 };
 use evenkeel_core::placement::{PlacementMap, VOTER_COUNT_WANTED};
 use evenkeel_wire::error::{ErrorKind, RequestError};
@@ -15,6 +15,7 @@ use evenkeel_wire::error::{ErrorKind, RequestError};
 use super::Admin;
 use super::keyspaces::rejected;
 use crate::api::KeyspaceInfo;
+use crate::context::Feature;
 
 impl Admin {
     /// Creates those of databases 1 to 15 that are missing, with the settings of database 0. Several
@@ -36,8 +37,11 @@ impl Admin {
                 let is_free = |number: &u8| map.catalog().numbered(*number).is_none();
                 options.number = (NUMBER_MIN..=u8::MAX).rfind(is_free);
                 let is_up = |node| self.placement.is_responsive(node);
-                let entry = plan::create_among(map, &name, mode, &options, is_up);
-                Ok(Some(Change::Create(entry.map_err(rejected)?)))
+                let mut entry =
+                    plan::create_among(map, &name, mode, &options, is_up).map_err(rejected)?;
+                entry.inherits_eviction = entry.when_full == WhenFull::Evict
+                    && self.context.supports(Feature::InheritedEviction);
+                Ok(Some(Change::Create(entry)))
             })
             .await?;
         }
