@@ -229,6 +229,12 @@ planted_bugs! {
     FlushNotReplicated => "node/flush-not-replicated",
     /// `DUMP` joins the pages of a value that has changed between them.
     DumpMixesVersions => "node/dump-mixes-versions",
+    /// No third node relays a broken link.
+    BrokenLinkNotRelayed => "node/broken-link-not-relayed",
+    /// A node without a replica of a shard waits two reply timeouts for a leader that has failed.
+    SilentLeaderAwaited => "node/silent-leader-awaited",
+    /// A session keeps the long reply to a write only if that is a pop.
+    LongReplyNotSaved => "node/long-reply-not-saved",
 }
 
 static PLANTED: [AtomicBool; PlantedBug::ALL.len()] = [const { AtomicBool::new(false) }; _];

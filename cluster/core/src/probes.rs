@@ -31,6 +31,8 @@ macro_rules! probes {
 }
 
 probes! {
+    /// A node connects to a peer through a third node.
+    LinkRelayed => "consensus/link-relayed",
     /// A candidate has entries that it does not know to be committed.
     ElectionWithOpenEntries => "consensus/election-with-open-entries",
     /// A replica grants its vote or promise.

@@ -30,6 +30,8 @@ pub mod multi_master;
 pub mod primary_replica;
 pub mod pubsub;
 pub mod raft;
+#[doc(hidden)]
+pub mod relay;
 
 use consensus::ConsensusBatch;
 use messages::{
@@ -97,6 +99,9 @@ pub enum AnyMessage {
     Raft(raft::RaftBatch),
     /// Subscriptions, a publication or changes of keys.
     PubSub(Box<pubsub::Frame>),
+    /// The first frame of a relayed connection, which is sent only from cluster version 6 on.
+    #[doc(hidden)]
+    Relay(Box<relay::Relay>),
 }
 
 /// A frame could not be encoded or decoded. After a decoding error, the caller should log the error
@@ -182,6 +187,7 @@ pub fn decode(source: &mut BytesMut) -> Result<Option<Message>, PeerError> {
         None => Ok(None),
         Some(AnyMessage::Raft(_)) => Err(PeerError::Kind { found: raft::KIND }),
         Some(AnyMessage::PubSub(_)) => Err(PeerError::Kind { found: pubsub::KIND }),
+        Some(AnyMessage::Relay(_)) => Err(PeerError::Kind { found: relay::KIND }),
         Some(AnyMessage::Base(message)) => Ok(Some(message)),
         Some(AnyMessage::Membership(message)) => Err(PeerError::Kind { found: message.kind() }),
         Some(AnyMessage::MultiMaster(message)) => Err(PeerError::Kind { found: message.kind() }),
@@ -229,6 +235,9 @@ pub fn decode_any(source: &mut BytesMut) -> Result<Option<AnyMessage>, PeerError
         false if kind == pubsub::KIND => AnyMessage::PubSub(
             Box::decode(body).map_err(|source| PeerError::Body { kind, source })?,
         ),
+        false if kind == relay::KIND => {
+            AnyMessage::Relay(Box::decode(body).map_err(|source| PeerError::Body { kind, source })?)
+        }
         false => AnyMessage::Base(decode_body(kind, body)?),
     }))
 }

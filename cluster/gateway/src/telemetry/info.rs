@@ -36,6 +36,7 @@ pub(crate) struct InfoData<'a> {
     pub(crate) conditions: &'a [Condition],
     pub(crate) is_node_ready: bool,
     pub(crate) voter_change_count: usize,
+    pub(crate) relayed_member_count: usize,
     pub(crate) colocations: &'a [Colocation],
     pub(crate) rebalancer: &'a RebalancerStatus,
     pub(crate) leases: evenkeel_node::api::LeaseCounters,

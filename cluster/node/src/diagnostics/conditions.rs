@@ -48,7 +48,7 @@ pub enum ConditionKind {
     NoQuorum,
     /// A shard or the placement group has no leader.
     NoLeader,
-    /// A member sends nothing.
+    /// A member sends nothing, or this node reaches it only through another.
     PeerDown,
     /// This node refuses the connections of another node.
     PeerRefused,

@@ -73,6 +73,7 @@ impl Gossip {
                 [true, false] => tracing::info!(member = node.name, "a dead member has returned"),
                 _ => (),
             }
+            self.peers.set_dead(node.replica, liveness == Liveness::Dead);
             failing.extend((liveness != Liveness::Alive).then_some((node.replica, liveness)));
         }
         self.failing.replace(failing);

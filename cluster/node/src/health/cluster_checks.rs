@@ -50,6 +50,7 @@ impl ClusterChecks {
         let refused = self.refusals.findings(now_us);
         let joining = self.membership.findings(now_us);
         let mut findings = self.check_members();
+        findings.extend(self.check_relays());
         findings.extend(self.check_leaders());
         findings.extend(refused);
         findings.extend(joining);
@@ -105,6 +106,23 @@ impl ClusterChecks {
             findings.extend(map.grantors().iter().find_map(|set| self.check_voters(&set.voters)));
         }
         findings
+    }
+
+    /// Finds the members that this node reaches only through another.
+    fn check_relays(&self) -> Vec<Finding> {
+        let relayed = |name: &str| {
+            let via = self.peers.relay_of(name)?;
+            let cause = match self.peers.dial_error(name) {
+                Some((address, error)) => format!("cannot connect to {address} ({error})"),
+                None => "it does not accept a connection".to_owned(),
+            };
+            let message = format!(
+                "`{name}` is unreachable: {cause}; `{via}` relays the traffic, so check the network \
+                 between the two nodes before you stop any node"
+            );
+            Some(Finding::new(ConditionKind::PeerDown, message).about(name))
+        };
+        self.placement.map().nodes().iter().filter_map(|node| relayed(&node.name)).collect()
     }
 
     fn check_voters(&self, voters: &[ReplicaId]) -> Option<Finding> {

@@ -156,7 +156,8 @@ impl RebalancerReports {
         readiness.is_full |=
             backoff.update(now().0, map.catalog().rebalancing().delay_ms * 1_000, has_fault);
         let lacks_link = |it| self.placement.is_alive(it) && !self.placement.is_responsive(it);
-        readiness.lacks_link = map.nodes().iter().any(|node| lacks_link(node.replica));
+        readiness.lacks_link = self.peers.relayed_count() != 0
+            || map.nodes().iter().any(|node| lacks_link(node.replica));
         readiness.is_impaired = status.shards_loading != 0
             || self.context.is_stopping()
             || !self.membership.is_published()

@@ -208,6 +208,12 @@ impl Node {
         NodeMetrics { read_latency: self.storage.read_latency(), ..self.groups.metrics() }
     }
 
+    /// Returns the number of members that this node reaches only through another.
+    #[doc(hidden)]
+    pub fn relayed_member_count(&self) -> usize {
+        self.peers.relayed_count()
+    }
+
     /// Sets the source of the summary that this node sends its peers.
     pub fn set_summary_source(&self, source: SummarySource) {
         self.summaries.set_source(source);

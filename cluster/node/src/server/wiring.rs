@@ -84,7 +84,7 @@ pub(super) fn assemble(
     let memory_pool = MemoryPool::new(&context, &storage, &memory_keyspaces);
     memory_pool.divide_evenly();
     let groups = restore_groups(&context, &storage, &placement, &mut recovered);
-    let forwarder = Forwarder::new(&peers);
+    let forwarder = Forwarder::new(&peers, &context.config().timing);
     let groups = Groups::new(
         &context, &storage, &quota, &spill, &peers, &forwarder, &placement, &feed, groups,
     );

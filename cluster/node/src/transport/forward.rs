@@ -2,11 +2,16 @@
 //!
 //! An unanswered request is sent again under the same id. After that, a refusal no longer proves
 //! that the request was not executed, so it is reported as `ForwardResult::Lost`.
+//!
+//! Only the replicas of a group hear of its next leader. Any other node gives up on a leader that has
+//! sent nothing for an election timeout, and then asks them.
 
 use std::rc::Rc;
 use std::time::Duration;
 
 use evenkeel_core::consensus::ReplicaId;
+use evenkeel_core::paxos::timing::Timing;
+use evenkeel_core::planted::PlantedBug;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::peer::Message as Frame;
 use evenkeel_wire::peer::messages::{ForwardOutcome, ForwardReply};
@@ -30,6 +35,8 @@ pub(crate) struct Forwarder {
     peers: Rc<Peers>,
     in_flight: PendingRequests<PendingForward, (ForwardOutcome, IsLate)>,
     deadlines: runtime::Deadlines,
+    /// A leader that has left a request unanswered for this long, and sent nothing else, has failed.
+    silence_us_max: u64,
 }
 
 /// A forwarded request in flight.
@@ -54,11 +61,12 @@ pub(crate) enum ForwardResult {
 }
 
 impl Forwarder {
-    pub(crate) fn new(peers: &Rc<Peers>) -> Rc<Forwarder> {
+    pub(crate) fn new(peers: &Rc<Peers>, timing: &Timing) -> Rc<Forwarder> {
         Rc::new(Forwarder {
             peers: Rc::clone(peers),
             in_flight: PendingRequests::default(),
             deadlines: runtime::Deadlines::default(),
+            silence_us_max: timing.election_max.0,
         })
     }
 
@@ -81,42 +89,54 @@ impl Forwarder {
         request: &Request,
         deadline: u64,
     ) -> (ForwardResult, IsLate) {
-        let (group, needs_leader) = (request.group, request.task.needs_leader());
+        let needs_leader = request.task.needs_leader();
+        let gives_up = needs_leader && !PlantedBug::SilentLeaderAwaited.is_planted();
+        let silence_us_max = if gives_up { self.silence_us_max } else { u64::MAX };
+        let mut now_us = runtime::clock::monotonic_us();
+        if silence_us_max <= self.peers.unanswered_us(leader, now_us) {
+            return (ForwardResult::Unserved(Unserved::NotLeader(None)), false);
+        }
+
+        let group = request.group;
         let pending = PendingForward { group, to: leader, needs_leader, was_retried: false };
         let (id, mut receiver) = self.in_flight.register(pending);
         let _guard = (!planted(Bug::LostAnswerAwaited)).then(|| self.in_flight.guard(id));
         if !self.send_forward(id, leader, request, request.is_retry) {
             return (ForwardResult::Unserved(Unserved::Busy), false);
         }
-        let next_resend_us = || runtime::clock::monotonic_us() + REPLY_TIMEOUT.as_micros() as u64;
-        let (mut was_retried, mut resend_us) = (false, next_resend_us());
+
+        let mut was_retried = false;
+        let mut resend_us = now_us + REPLY_TIMEOUT.as_micros() as u64;
         loop {
             let busy_us = self.peers.busy_us(leader);
-            match self.deadlines.timeout_at(deadline.min(resend_us), &mut receiver).await {
+            let silent_us = self.peers.expect_answer(leader, now_us).saturating_add(silence_us_max);
+            let wake_us = deadline.min(resend_us).min(silent_us);
+            match self.deadlines.timeout_at(wake_us, &mut receiver).await {
                 Ok(Ok((outcome, is_late))) => {
-                    return (
-                        from_outcome(outcome).after_retry(was_retried),
-                        is_late || was_retried,
-                    );
+                    let result = from_outcome(outcome).after_retry(was_retried);
+                    return (result, is_late || was_retried);
                 }
                 Ok(Err(_)) => return (ForwardResult::Lost, false),
-                // The leader may be evaluating this request.
-                Err(_) if resend_us < deadline && busy_us < self.peers.busy_us(leader) => {
-                    resend_us += self.peers.busy_us(leader) - busy_us;
-                }
-                // The reply may only be delayed, and may hold data that cannot be produced again,
-                // such as the result of `GETDEL`. Resend under the same id and accept the first
-                // reply; see `handle_reply`.
-                Err(_) if resend_us < deadline => {
-                    (was_retried, resend_us) = (true, next_resend_us());
-                    self.in_flight.with(id, |pending| pending.was_retried = true);
-                    if !self.peers.is_responsive(leader)
-                        || !self.send_forward(id, leader, request, true)
-                    {
-                        return (ForwardResult::Lost, false);
-                    }
-                }
-                Err(_) => return (ForwardResult::Lost, false),
+                Err(_) => now_us = runtime::clock::monotonic_us(),
+            }
+            if wake_us == deadline || silence_us_max <= self.peers.unanswered_us(leader, now_us) {
+                return (ForwardResult::Lost, false);
+            }
+
+            // The leader may be evaluating this request.
+            resend_us += self.peers.busy_us(leader) - busy_us;
+            if wake_us < resend_us {
+                continue;
+            }
+
+            // The reply may only be delayed, and may hold data that cannot be produced again, such as
+            // the result of `GETDEL`. Resend under the same id and accept the first reply; see
+            // `handle_reply`.
+            was_retried = true;
+            resend_us = now_us + REPLY_TIMEOUT.as_micros() as u64;
+            self.in_flight.with(id, |pending| pending.was_retried = true);
+            if !self.peers.is_responsive(leader) || !self.send_forward(id, leader, request, true) {
+                return (ForwardResult::Lost, false);
             }
         }
     }

@@ -27,8 +27,10 @@ use evenkeel_wire::peer::{self, Message as Frame, PeerError};
 use tokio::sync::Notify;
 
 use self::addresses::Addresses;
+pub(super) use self::connection::Connection;
 use self::connection::{run_keepalive, run_link};
 use self::demand::Demand;
+use self::relay::RelayState;
 use self::resolver::AdvertisedAddresses;
 use self::versions::Reported;
 use self::wakeup::Wakeup;
@@ -46,6 +48,7 @@ mod membership;
 mod multi_master;
 mod primary_replica;
 mod pubsub;
+mod relay;
 pub(super) mod resolver;
 mod versions;
 mod wakeup;
@@ -92,6 +95,11 @@ pub(super) struct Link {
     /// Notified when queued replies are sent or a reservation is released.
     space_freed: Notify,
     connected: Cell<bool>,
+    relay: RelayState,
+    /// The relayed connection must end, because a direct one is ready.
+    is_replaced: Cell<bool>,
+    /// When the first request was forwarded after the last frame from the peer.
+    unanswered_since_us: Cell<Option<u64>>,
     /// The address and the error of the last connection attempt, if it failed.
     dial_error: Cell<Option<(SocketAddr, std::io::ErrorKind)>>,
     /// The peer has lost durable records, and nothing is sent to it. See `rollback_guard`.
@@ -174,6 +182,9 @@ impl Link {
             reserved_bytes: Cell::new(0),
             space_freed: Notify::new(),
             connected: Cell::new(false),
+            relay: RelayState::default(),
+            is_replaced: Cell::new(false),
+            unanswered_since_us: Cell::new(None),
             dial_error: Cell::new(None),
             is_fenced: Cell::new(false),
             redial: Notify::new(),
@@ -195,6 +206,11 @@ impl Link {
     fn disconnect(&self) {
         self.connected_at_us.set(0);
         self.wakeup.notify();
+    }
+
+    fn set_disconnected(&self) {
+        self.connected.set(false);
+        self.connected_at_us.set(0);
     }
 
     /// Returns an error if `disconnect` was called.
@@ -479,6 +495,22 @@ impl Peers {
     /// Returns since when a replica should have sent something and has not. 0 means always.
     pub(crate) fn silent_since_us(&self, replica: ReplicaId) -> u64 {
         self.by_replica.borrow().get(&replica).map_or(0, |link| link.silent_since_us())
+    }
+
+    /// Records that a replica has been sent a request. Returns since when it owes an answer.
+    pub(crate) fn expect_answer(&self, replica: ReplicaId, now_us: u64) -> u64 {
+        let by_replica = self.by_replica.borrow();
+        let Some(link) = by_replica.get(&replica) else { return now_us };
+        let since_us = link.unanswered_since_us.get().unwrap_or(now_us);
+        link.unanswered_since_us.set(Some(since_us));
+        since_us
+    }
+
+    /// Returns for how long a replica has sent nothing at all although it has got a request.
+    pub(crate) fn unanswered_us(&self, replica: ReplicaId, now_us: u64) -> u64 {
+        let by_replica = self.by_replica.borrow();
+        let since_us = by_replica.get(&replica).and_then(|link| link.unanswered_since_us.get());
+        since_us.map_or(0, |since_us| now_us.saturating_sub(since_us))
     }
 
     /// Returns whether this replica has sent anything recently, or had no reason to.

@@ -14,6 +14,7 @@ use evenkeel_runtime as runtime;
 use evenkeel_runtime::net::{TcpListener, TcpReader, TcpStream, TcpWriter};
 use evenkeel_wire::peer::messages::{Forward, Hello, Join, JoinReply};
 use evenkeel_wire::peer::raft::RaftBatch;
+use evenkeel_wire::peer::relay::Relay;
 use evenkeel_wire::peer::{
     self, AnyMessage, Message as Frame, membership, multi_master, primary_replica, pubsub,
 };
@@ -21,9 +22,9 @@ use evenkeel_wire::peer::{
 use crate::config::NODE_COUNT_MAX;
 use crate::context::PLACEMENT_GROUP;
 use crate::diagnostics::observe::{Fact, observe};
-use crate::transport::link::{Link, NodeIdentity, Peers, encode};
+use crate::transport::link::{Connection, Link, NodeIdentity, Peers, encode};
 use crate::transport::rollback_guard::RollbackGuard;
-use crate::transport::security::{Channel, Security};
+use crate::transport::security::Security;
 
 pub(crate) use self::refusals::Refusals;
 
@@ -65,6 +66,12 @@ struct DuplicateFilter {
     newest: u64,
     /// Bitmap of the ids seen up to `newest`, indexed by id modulo the number of bits.
     seen: [u64; WINDOW_WORDS],
+}
+
+/// The first frame of a connection.
+enum Opening {
+    Hello(Hello),
+    Relay(Box<Relay>),
 }
 
 /// The state shared by all inbound connections.
@@ -198,29 +205,79 @@ impl<H: PeerHandler> ListenerState<H> {
         *self.phase.borrow_mut() = phase;
     }
 
-    /// Reads the `Hello` of a new connection, and checks that its sender may talk to this node.
-    async fn read_hello(
+    /// Reads the first frame of a new connection, and checks that its sender may talk to this node.
+    async fn read_opening(
         &self,
-        channel: &Channel,
+        connection: &mut Connection,
+        buffer: &mut BytesMut,
+    ) -> Result<Opening, String> {
+        let Connection { reader, channel, .. } = connection;
+        let first = runtime::timeout(HELLO_TIMEOUT, read_frame(reader, buffer, || ())).await;
+        let opening = match first {
+            Ok(Ok(Some(AnyMessage::Base(Frame::Hello(hello))))) => Opening::Hello(hello),
+            Ok(Ok(Some(AnyMessage::Relay(relay)))) => Opening::Relay(relay),
+            _ => {
+                self.security.check_unexpected_tls(channel, buffer);
+                return Err("the peer sent no Hello".to_string());
+            }
+        };
+
+        let hello = match &opening {
+            Opening::Hello(hello) => hello,
+            Opening::Relay(relay) => &relay.hello,
+        };
+        self.security.check_inbound(channel)?;
+        self.check_sender(hello, |name| self.security.check_name(channel, name))?;
+        Ok(opening)
+    }
+
+    /// Reads the `Hello` of the member whose frames another one relays to this node.
+    async fn read_relayed_hello(
+        &self,
+        relay: &Relay,
         reader: &mut TcpReader,
         buffer: &mut BytesMut,
     ) -> Result<Hello, String> {
         let first = runtime::timeout(HELLO_TIMEOUT, next_frame(reader, buffer)).await;
         let Ok(Ok(Some(Frame::Hello(hello)))) = first else {
-            self.security.check_unexpected_tls(channel, buffer);
-            return Err("the peer sent no Hello".to_string());
+            return Err("the relayed peer sent no Hello".to_string());
         };
-        self.security.check_inbound(channel)?;
-        self.security.check_name(channel, &hello.name)?;
-        check_hello(&hello, &self.me).map_err(|reason| self.refuse(&hello, &reason))?;
+        // The relaying node has checked this name against the certificate.
+        let check_name = |name: &str| match name == relay.from {
+            true => Ok(()),
+            false => Err("the relayed peer uses another node's identity".to_owned()),
+        };
+        self.check_sender(&hello, check_name)?;
+        Ok(hello)
+    }
+
+    /// `check_name` says whether the connection may act as a node.
+    fn check_sender(
+        &self,
+        hello: &Hello,
+        check_name: impl Fn(&str) -> Result<(), String>,
+    ) -> Result<(), String> {
+        check_name(&hello.name)?;
+        check_hello(hello, &self.me).map_err(|reason| self.refuse(hello, &reason))?;
         if let Phase::Running(handler) = &*self.phase.borrow() {
-            handler.peers().check_version(&hello).map_err(|reason| self.refuse(&hello, &reason))?;
+            handler.peers().check_version(hello).map_err(|reason| self.refuse(hello, &reason))?;
             // Frames are attributed to the replica id, so it must not be another member's.
             if let Some(owner) = handler.peers().name_of(ReplicaId(hello.node)) {
-                self.security.check_name(channel, &owner)?;
+                check_name(&owner)?;
             }
         }
-        Ok(hello)
+        Ok(())
+    }
+
+    /// Returns the running node, if the sender of `relay` is one of its members.
+    fn handler_for(&self, relay: &Relay) -> Result<Rc<H>, String> {
+        match &*self.phase.borrow() {
+            Phase::Running(handler) if handler.peers().is_member(&relay.hello) => {
+                Ok(Rc::clone(handler))
+            }
+            Phase::Running(_) => Err("only a member may take part in a relay".to_owned()),
+            Phase::Forming(_) | Phase::Recovering => Err(NOT_READY.to_string()),
+        }
     }
 
     /// Checks the `Hello` of a new connection from a node that has a replica id.
@@ -333,12 +390,31 @@ async fn serve<H: PeerHandler>(
     number: u64,
 ) -> Result<(), String> {
     let mut buffer = BytesMut::new();
-    let (stream, channel) = state.security.accept(stream, &mut buffer).await?;
-    let (mut reader, mut writer) = stream.into_split();
-    let hello = state.read_hello(&channel, &mut reader, &mut buffer).await?;
+    let mut connection = Connection::of(state.security.accept(stream, &mut buffer).await?);
+    let hello = match state.read_opening(&mut connection, &mut buffer).await? {
+        Opening::Hello(hello) => hello,
+        Opening::Relay(relay) => {
+            let handler = state.handler_for(&relay)?;
+            if relay.to != state.me.name {
+                return Box::pin(handler.peers().pass_on(&relay, connection, buffer)).await;
+            }
+            state.read_relayed_hello(&relay, &mut connection.reader, &mut buffer).await?
+        }
+    };
+    serve_frames(state, &hello, connection, buffer, number).await
+}
+
+/// Handles the frames that follow the `Hello` of the connection with this number.
+async fn serve_frames<H: PeerHandler>(
+    state: &ListenerState<H>,
+    hello: &Hello,
+    Connection { mut reader, mut writer, channel }: Connection,
+    mut buffer: BytesMut,
+    number: u64,
+) -> Result<(), String> {
     let from = ReplicaId(hello.node);
     if hello.node != 0 {
-        state.admit(&hello, number)?;
+        state.admit(hello, number)?;
     }
     let (mut is_recorded, mut duplicates) = (false, DuplicateFilter::new());
     let (mut link, mut checked_generation) = (None::<Rc<Link>>, None);
@@ -377,7 +453,7 @@ async fn serve<H: PeerHandler>(
             return Err("the connection is from a previous, unrecorded incarnation".to_string());
         }
         checked_generation = generation;
-        recorder.inspect(|handler| handler.record_bootstrap_token(&hello));
+        recorder.inspect(|handler| handler.record_bootstrap_token(hello));
         match (frame, phase) {
             (AnyMessage::Base(Frame::Join(join)), Phase::Running(handler)) => {
                 let reply = handler.answer_join(&join);
@@ -397,7 +473,7 @@ async fn serve<H: PeerHandler>(
                     AnyMessage::Base(Frame::Hello(it)) => link.record_hello(it.hears_nothing),
                     _ => link.record_received(),
                 });
-                state.dispatch(&handler, &hello, number, frame);
+                state.dispatch(&handler, hello, number, frame);
             }
             (_, Phase::Forming(_) | Phase::Recovering) => return Err(NOT_READY.to_string()),
         }

@@ -6,7 +6,7 @@
 //!
 //! | module | responsibility |
 //! | --- | --- |
-//! | `link` | outbound connections, address selection, DNS |
+//! | `link` | outbound connections, address selection, DNS, relays around broken links |
 //! | `send_queue` | the bounded queue of each link |
 //! | `listener` | inbound connections and their handshake |
 //! | `security` | mutual TLS and the address filter |

@@ -1,7 +1,7 @@
 //! Applies `PeerSecurity` to connections in both directions, and records why one is refused.
 //!
 //! **Invariant.** On a TLS connection, the other side acts only under a node name that is in its
-//! certificate.
+//! certificate. The exception is a member that relays a connection whose certificate it has checked.
 
 use std::cell::Cell;
 use std::io;

@@ -42,6 +42,8 @@ async fn check_members(connection: &mut Connection) -> Result<(), Failure> {
             return Err(not_ready(format!("`{name}` is stopping, or loading or copying its data")));
         } else if let count @ 1.. = info.number("shards_changing_voters") {
             return Err(not_ready(format!("{count} shards of `{name}` are changing their voters")));
+        } else if info.number("members_relayed") != 0 {
+            return Err(not_ready(format!("`{name}` reaches a member only through a third node")));
         }
     }
     Ok(())

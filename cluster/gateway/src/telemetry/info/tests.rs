@@ -55,6 +55,7 @@ fn show_with(sections: &[&str], conditions: &[Condition]) -> String {
         time_ahead_ms: 0,
         is_node_ready: true,
         voter_change_count: 0,
+        relayed_member_count: 0,
         run: &RunInfo {
             id: "b".repeat(40),
             allocator: "libc".into(),

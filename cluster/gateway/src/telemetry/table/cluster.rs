@@ -209,3 +209,9 @@ fn count_led(keyspace: &KeyspaceInfo, filter: impl Fn(&&KeyspaceShard) -> bool) 
     let has_leaders = matches!(keyspace.mode, Mode::Paxos | Mode::Raft | Mode::PrimaryReplica);
     has_leaders.then(|| keyspace.shards.iter().filter(filter).count())
 }
+
+#[rustfmt::skip]
+pub(super) const RELAYS: &[Figure] = &[
+    field("members_relayed", Number(|it| it.relayed_member_count as u64))
+        .gauge("evenkeel_members_relayed", "Members that this node reaches only through a third node, because the link is broken."),
+];

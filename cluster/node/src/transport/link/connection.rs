@@ -1,6 +1,7 @@
 //! The tasks that dial the peers, write the queued frames and keep idle connections alive.
 
 use std::future::poll_fn;
+use std::net::SocketAddr;
 use std::pin::pin;
 use std::rc::Rc;
 use std::task::Poll;
@@ -10,13 +11,14 @@ use bytes::BytesMut;
 use evenkeel_core::consensus::Micros;
 use evenkeel_runtime as runtime;
 use evenkeel_runtime::Either;
-use evenkeel_runtime::net::{TcpReader, TcpStream};
+use evenkeel_runtime::net::{TcpReader, TcpStream, TcpWriter};
 use evenkeel_wire::peer::Message as Frame;
 use evenkeel_wire::peer::consensus::Envelope;
 use evenkeel_wire::peer::messages::Hello;
 use evenkeel_wire::peer::raft::RaftBatch;
 
 use super::addresses::Dial;
+use super::relay::Relayed;
 use super::watchdog::SharedWriter;
 use super::{Link, PROVEN_US, Peers, SILENCE_US_MAX, encode};
 use crate::transport::codec;
@@ -24,7 +26,7 @@ use crate::transport::security::Channel;
 use crate::transport::send_queue::Outgoing;
 
 /// Timeout for a connection attempt.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Pause before the next connection attempt.
 const REDIAL_PAUSE: Duration = Duration::from_millis(100);
@@ -42,6 +44,29 @@ const BATCH_BYTES: usize = 2 * 1024 * 1024;
 
 /// Further pause before an on-demand link dials a silent peer again. Every member may be doing so.
 const ON_DEMAND_REDIAL_PAUSE: Duration = Duration::from_millis(500);
+
+/// A link that leaves a relay waits twice for at most this long. Together that is less than a lease.
+const SWITCH_PAUSE_MAX: Duration = Duration::from_millis(50);
+
+/// An open connection between two nodes.
+pub(in crate::transport) struct Connection {
+    pub(in crate::transport) reader: TcpReader,
+    pub(in crate::transport) writer: TcpWriter,
+    pub(in crate::transport) channel: Channel,
+}
+
+/// A direct connection to a link's peer.
+struct Dialled {
+    address: SocketAddr,
+    connection: Connection,
+}
+
+impl Connection {
+    pub(in crate::transport) fn of((stream, channel): (TcpStream, Channel)) -> Connection {
+        let (reader, writer) = stream.into_split();
+        Connection { reader, writer, channel }
+    }
+}
 
 /// Runs the keepalive timer of all links, so that no link sets and cancels a timer for each send.
 pub(super) async fn run_keepalive(peers: Rc<Peers>) {
@@ -68,12 +93,60 @@ pub(super) async fn run_link(peers: Rc<Peers>, link: Rc<Link>) {
     while link.is_unused() && !peers.stopped.get() {
         link.wakeup.notified().await;
     }
+    while let Some(Dialled { address, connection }) = dial_and_relay(&peers, &link).await {
+        let since_us = runtime::clock::monotonic_us();
+        if serve(&peers, &link, connection).await.is_ok() {
+            continue; // A pause after a change of the settings could cause an election.
+        }
+        let lasted = since_us + PROVEN_US < runtime::clock::monotonic_us();
+        pause_after(&peers, &link, address, if lasted { Dial::Proven } else { Dial::Brief }).await;
+    }
+}
+
+/// Like `dial`, but sends the link's frames through a relay for as long as that needs.
+async fn dial_and_relay(peers: &Peers, link: &Link) -> Option<Dialled> {
+    let mut direct = pin!(dial(peers, link));
+    loop {
+        // Boxed, because few links ever need it.
+        let relay = Box::pin(peers.dial_through_relay(link));
+        let Relayed { connection, via, round_trip } =
+            match runtime::either(direct.as_mut(), relay).await {
+                Either::Left(dialled) => return dialled,
+                Either::Right(relayed) => relayed,
+            };
+        tracing::info!(peer = link.name, via, "another member relays the link to a peer");
+        link.relay.set_via(Some(via));
+
+        let mut serving = Box::pin(serve(peers, link, connection));
+        let ended = runtime::either(direct.as_mut(), serving.as_mut()).await;
+        if matches!(ended, Either::Left(Some(_))) {
+            // The peer ignores the relay once it has the new connection, so the last frames go first.
+            link.is_replaced.set(true);
+            link.wakeup.notify();
+            let _or_lost = runtime::timeout(SWITCH_PAUSE_MAX, serving).await;
+            runtime::sleep(round_trip.min(SWITCH_PAUSE_MAX)).await;
+            link.is_replaced.set(false);
+            tracing::info!(peer = link.name, "the link to a peer needs no relay any more");
+        }
+        link.relay.set_via(None);
+        link.set_disconnected();
+        match ended {
+            Either::Left(dialled) => return dialled,
+            Either::Right(_) => link.on_failure(),
+        }
+    }
+}
+
+/// Dials the peer until a connection is established. Returns `None` if the node stops first.
+async fn dial(peers: &Peers, link: &Link) -> Option<Dialled> {
     while !peers.stopped.get() {
+        link.relay.on_dial();
         let address = link.addresses.borrow().next();
         let Some(address) = address.filter(|_| !link.is_fenced.get()) else {
             runtime::sleep(REDIAL_PAUSE).await;
             continue;
         };
+
         let stream = TcpStream::connect(address);
         let redial = async {
             runtime::sleep(DIAL_RESTART_AFTER).await;
@@ -82,44 +155,58 @@ pub(super) async fn run_link(peers: Rc<Peers>, link: Rc<Link>) {
         let dialled = runtime::either(runtime::timeout(CONNECT_TIMEOUT, stream), redial).await;
         let Either::Left(dialled) = dialled else { continue };
         let dialled = match dialled {
-            Ok(Ok(stream)) => peers.security.connect(&link.name, stream).await,
+            Ok(Ok(stream)) => {
+                link.relay.on_host_reached();
+                peers.security.connect(&link.name, stream).await
+            }
             Ok(Err(error)) => Err(error),
             Err(_) => Err(std::io::ErrorKind::TimedOut.into()),
         };
+
         link.dial_error.set(dialled.as_ref().err().map(|error| (address, error.kind())));
-        let mut dial = Dial::Failed;
-        if let Ok((stream, channel)) = dialled
-            && !link.is_fenced.get()
-        {
-            link.connected.set(true);
-            tracing::debug!(peer = link.name, "connected");
-            let (mut reader, writer) = stream.into_split();
-            let writer = peers.watchdog.share(writer);
-            let since_us = runtime::clock::monotonic_us();
-            link.connected_at_us.set(since_us);
-            let writing = pin!(write_link(&peers, &link, &channel, &writer));
-            let ended = runtime::either(writing, wait_for_close(&link, &mut reader)).await;
-            link.connected.set(false);
-            link.connected_at_us.set(0);
-            tracing::debug!(peer = link.name, ?ended, "disconnected");
-            match ended {
-                // A pause after a change of the settings could cause an election.
-                Either::Left(Ok(())) => continue,
-                Either::Right(Some(error)) => {
-                    peers.security.record_outbound_error(&link.name, &channel, &error);
-                }
-                Either::Left(Err(_)) | Either::Right(None) => (),
+        match dialled {
+            Ok(opened) if !link.is_fenced.get() => {
+                return Some(Dialled { address, connection: Connection::of(opened) });
             }
-            let lasted = since_us + PROVEN_US < runtime::clock::monotonic_us();
-            dial = if lasted { Dial::Proven } else { Dial::Brief };
+            _ => pause_after(peers, link, address, Dial::Failed).await,
         }
+    }
+    None
+}
+
+/// Records how a dial has ended, and waits until the next is due.
+async fn pause_after(peers: &Peers, link: &Link, address: SocketAddr, dial: Dial) {
+    if !link.relay.is_active() {
         link.on_failure();
-        link.addresses.borrow_mut().record_dial(address, dial);
-        if !peers.stopped.get() {
-            runtime::sleep(REDIAL_PAUSE).await;
-        }
-        if link.is_on_demand() && !link.is_responsive() {
-            let _elapsed = runtime::timeout(ON_DEMAND_REDIAL_PAUSE, link.redial.notified()).await;
+    }
+    link.addresses.borrow_mut().record_dial(address, dial);
+    if !peers.stopped.get() {
+        runtime::sleep(REDIAL_PAUSE).await;
+    }
+    if link.is_on_demand() && !link.is_responsive() {
+        let _elapsed = runtime::timeout(ON_DEMAND_REDIAL_PAUSE, link.redial.notified()).await;
+    }
+}
+
+/// Sends a link's frames on a connection until that ends. Returns `Ok` if it has not failed.
+async fn serve(peers: &Peers, link: &Link, connection: Connection) -> std::io::Result<()> {
+    let Connection { mut reader, writer, channel } = connection;
+    let writer = peers.watchdog.share(writer);
+    link.connected.set(true);
+    link.connected_at_us.set(runtime::clock::monotonic_us());
+    tracing::debug!(peer = link.name, "connected");
+
+    let writing = pin!(write_link(peers, link, &channel, &writer));
+    let ended = runtime::either(writing, wait_for_close(link, &mut reader)).await;
+    link.set_disconnected();
+    tracing::debug!(peer = link.name, ?ended, "disconnected");
+
+    match ended {
+        Either::Left(result) => result,
+        Either::Right(None) => Err(std::io::ErrorKind::UnexpectedEof.into()),
+        Either::Right(Some(error)) => {
+            peers.security.record_outbound_error(&link.name, &channel, &error);
+            Err(error)
         }
     }
 }
@@ -141,7 +228,7 @@ pub(super) async fn wait_for_close(link: &Link, reader: &mut TcpReader) -> Optio
 }
 
 /// Sends the handshake and then queued frames, until the connection fails or appears half-open.
-/// Returns `Ok` if the node stops or the security settings need another connection.
+/// Returns `Ok` if the node stops, or if the link or its security settings need another connection.
 async fn write_link(
     peers: &Peers,
     link: &Link,
@@ -169,7 +256,7 @@ async fn write_link(
                 link.idle_ticks.set(0);
             }
             link.check_connected()?;
-            if peers.security.is_outdated(channel) {
+            if link.is_replaced.get() || peers.security.is_outdated(channel) {
                 return Ok(());
             }
             fill(peers, link, &mut bytes);
@@ -185,7 +272,7 @@ async fn write_link(
         }
         link.wakeup.notified().await;
         link.check_connected()?;
-        if link.is_on_demand() && peers.security.is_outdated(channel) {
+        if link.is_replaced.get() || link.is_on_demand() && peers.security.is_outdated(channel) {
             return Ok(());
         }
         fill(peers, link, &mut bytes);

@@ -99,6 +99,7 @@ impl Link {
     /// Records that the peer was heard, which also lifts its fence.
     pub(in crate::transport) fn record_hello(&self, needs_answer: bool) {
         self.last_received_us.set(monotonic_us());
+        self.unanswered_since_us.set(None);
         self.is_fenced.set(false);
         self.demand.awaited_since_us.set(None);
         if needs_answer && self.is_on_demand() {

@@ -88,7 +88,8 @@ async fn run_peer_resolver(peers: Rc<Peers>, link: Rc<Link>, mut lookup: Lookup)
     while !peers.stopped.get() {
         let connected_for_us =
             runtime::clock::monotonic_us().saturating_sub(link.connected_at_us.get());
-        let is_reached = link.connected.get() && PROVEN_US < connected_for_us;
+        let is_reached =
+            link.connected.get() && !link.relay.is_active() && PROVEN_US < connected_for_us;
         let found =
             if is_reached || link.is_unused() { Vec::new() } else { lookup.addresses().await };
         if !found.is_empty() {
