@@ -14,7 +14,7 @@ use evenkeel_core::placement::slots;
 use evenkeel_core::planted::PlantedBug;
 use evenkeel_core::probes::Probe;
 use evenkeel_engine::version::{Timestamp, VersionSet};
-use evenkeel_runtime as runtime;
+use evenkeel_runtime::{self as runtime, Either};
 use evenkeel_wire::error::{ErrorKind, Outcome, RequestError};
 use evenkeel_wire::peer::multi_master::{Merge, Operation, Response, TypedOperation, Write};
 use smallvec::{SmallVec, smallvec};
@@ -193,7 +193,7 @@ impl MultiMaster {
             if !layout.is_satisfied(call.level, &reachable) {
                 return Err(not_applied(&layout, call.level, reachable.len()));
             }
-            match self.call_any(&layout, action, call.deadline).await {
+            match self.call_any(&layout, action, call.deadline, is_write).await {
                 Ok((writer, response)) => return Ok((layout, writer, response)),
                 Err(error) if is_write && error.kind().outcome() != Outcome::NotApplied => {
                     return Err(unknown(&layout.describe_shortage(call.level, 0)));
@@ -226,9 +226,11 @@ impl MultiMaster {
         loop {
             let layout = self.layout_of(call, slot)?;
             let answers = match call.level {
-                Consistency::One => {
-                    self.call_any(&layout, &operation, call.deadline).await.into_iter().collect()
-                }
+                Consistency::One => self
+                    .call_any(&layout, &operation, call.deadline, false)
+                    .await
+                    .into_iter()
+                    .collect(),
                 _ => self.call_all(call, &layout, &operation, &mut Nodes::new()).await.0,
             };
             let nodes: Nodes = answers.iter().map(|(node, _)| *node).collect();
@@ -240,16 +242,25 @@ impl MultiMaster {
         }
     }
 
-    /// Tries the replicas in turn until one has served the operation, or may have.
+    /// Tries the replicas in turn until one has served the operation, or may have. A read does not wait
+    /// for a silent replica while another one is left.
     pub(super) async fn call_any(
         self: &Rc<Self>,
         layout: &Layout,
         operation: &Action,
         deadline: Deadline,
+        is_write: bool,
     ) -> Result<(ReplicaId, Response)> {
         let mut last_error = ErrorKind::NoReplicas.error("no replica of the shard is reachable");
-        for node in self.by_preference(layout) {
-            match self.call(node, layout, operation.clone(), deadline).await {
+        let nodes = self.by_preference(layout);
+        for &node in &nodes {
+            let calling = self.call(node, layout, operation.clone(), deadline);
+            let must_wait = is_write || self.context.is_self(node) || nodes.last() == Some(&node);
+            let given_up = async {
+                if must_wait { std::future::pending().await } else { self.until_silent(node).await }
+            };
+            let Either::Left(result) = runtime::either(calling, given_up).await else { continue };
+            match result {
                 Ok(response) => return Ok((node, response)),
                 Err(error) if error.kind().outcome() != Outcome::NotApplied => return Err(error),
                 Err(error)
@@ -376,11 +387,12 @@ impl MultiMaster {
         nodes.rotate_left(turn);
         let map = self.placement.map();
         let zone = map.zone_of(self.context.replica());
+        let failure_timeout = self.context.config().timing.election_min;
         nodes.sort_by_key(|&node| {
             let is_distant = zone.is_some() && map.zone_of(node) != zone;
             (
                 !layout.has_data(node),
-                !self.placement.is_alive(node),
+                !self.placement.is_alive(node) || self.is_silent_for(node, failure_timeout),
                 is_distant,
                 !self.context.is_self(node),
             )

@@ -51,7 +51,8 @@ impl MultiMaster {
         let layout = layout
             .ok_or_else(|| ErrorKind::Rejected.error(format_args!("there is no shard {shard}")))?;
         let deadline = self.context.timeouts().after(REPAIR_TIMEOUT);
-        let (_, response) = self.call_any(&layout, &Operation::Repair(()).into(), deadline).await?;
+        let (_, response) =
+            self.call_any(&layout, &Operation::Repair(()).into(), deadline, false).await?;
         let [keys_sent, keys_received, bytes] = response.numbers[..] else {
             return Err(malformed());
         };

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use evenkeel_core::consensus::ReplicaId;
+use evenkeel_core::consensus::{Micros, ReplicaId};
 use evenkeel_runtime::{self as runtime, Either, Task};
 use evenkeel_wire::error::{ErrorKind, RequestError};
 use evenkeel_wire::peer::multi_master::{
@@ -18,7 +18,7 @@ use tokio::sync::Mutex;
 use super::batches::first_operation;
 use super::layout::Layout;
 use super::{MultiMaster, Result};
-use crate::context::{Deadline, Outlook};
+use crate::context::{Deadline, Outlook, now};
 use crate::transport::PendingRequests;
 
 /// Maximum number of requests that a node serves at one time. It refuses further ones.
@@ -139,6 +139,21 @@ impl MultiMaster {
         self.context.is_self(node) || self.peers.is_responsive(node)
     }
 
+    /// Returns whether a replica has left a request unanswered, and sent nothing else, for this long.
+    pub(super) fn is_silent_for(&self, node: ReplicaId, time: Micros) -> bool {
+        time.0 <= self.peers.unanswered_us(node, now().0)
+    }
+
+    /// Completes when a replica that has a request has probably failed.
+    pub(super) async fn until_silent(&self, node: ReplicaId) {
+        let timing = &self.context.config().timing;
+        runtime::sleep(Duration::from_micros(timing.election_max.0)).await;
+        while !self.is_silent_for(node, timing.election_max) {
+            self.peers.expect_answer(node, now().0);
+            runtime::sleep(Duration::from_micros(timing.heartbeat.0)).await;
+        }
+    }
+
     pub(super) fn not_reachable(&self, node: ReplicaId) -> RequestError {
         let name = self.placement.name_of(node);
         ErrorKind::NoReplicas.error(format_args!("`{name}` is not reachable"))
@@ -209,6 +224,7 @@ impl MultiMaster {
             if !self.send(node, message, deadline).await {
                 return Err(self.not_reachable(node));
             }
+            self.peers.expect_answer(node, now().0);
             timeouts
                 .wait(deadline, || Outlook::INTERNAL, receiver)
                 .await
