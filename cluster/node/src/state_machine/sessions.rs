@@ -26,8 +26,7 @@ const SESSIONS_WITH_REPLIES_MAX: usize = 8;
 /// Maximum number of unacknowledged writes that one session remembers.
 pub(crate) const SESSION_WINDOW_MAX: usize = 65_536;
 
-/// The leader puts a longer reply into an entry only if it may hold popped elements. Otherwise a retry
-/// gets an error that says the write was applied.
+/// A longer reply counts as long: its write shares no entry, and waits if the session is full.
 pub(crate) const SAVED_REPLY_SIZE_MAX: usize = 1024;
 
 /// See `Sessions::is_full_for`.

@@ -225,14 +225,17 @@ impl Evaluated {
             .or(record.as_deref().map(Attachment::Record));
         let with_reply = |reply| encode(&WriteContext { reply, ..context.clone() }, &self.writes);
         let is_long = SAVED_REPLY_SIZE_MAX < encoded.len();
-        let may_pop =
-            self.may_pop && !self.writes.is_empty() && !PlantedBug::LongPopNotSaved.is_planted();
-        let (payload, reply) = match (!is_long || may_pop || request.is_run)
-            .then(|| with_reply(&encoded))
-        {
+        let is_pop = || self.may_pop && !self.writes.is_empty() && request.task.has_pop();
+        let is_left_out = || match is_pop() {
+            true => PlantedBug::LongPopNotSaved.is_planted(),
+            false => PlantedBug::LongReplyNotSaved.is_planted(),
+        };
+        let is_saved = !is_long || request.is_run || !is_left_out();
+        let (payload, reply) = match is_saved.then(|| with_reply(&encoded)) {
             Some(Ok(payload)) => (payload, None),
-            Some(Err(refusal)) if request.is_run || request.task.has_pop() => return Err(refusal),
-            // The leader keeps the reply for the client, and a retry learns only that the write was applied.
+            Some(Err(refusal)) if request.is_run || is_pop() => return Err(refusal),
+            // The reply does not fit. The leader keeps it for the client, and a retry learns only that
+            // the write was applied.
             _ => (with_reply(&[])?, Some(encoded.clone())),
         };
         let last =

@@ -38,6 +38,7 @@ use crate::transport::ForwardResult;
 
 mod cold_get;
 mod position;
+mod saved_replies;
 
 /// Pause between two attempts.
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
@@ -200,6 +201,7 @@ impl GroupCall {
             if let Some(received) = timeouts.wait(deadline, outlook, &mut *result).await {
                 if let Ok(ProposalResult::Applied(Outcome::Applied(bytes))) = &received {
                     self.release_request_id();
+                    self.record_saved_reply(bytes.len());
                     return reply::decode(bytes);
                 }
                 let sender;
@@ -246,6 +248,9 @@ impl GroupCall {
 
     fn finish(&mut self, reply: Reply) -> Reply {
         self.release_request_id();
+        if self.is_write {
+            self.record_saved_reply(saved_replies::size_of(&reply));
+        }
         if self.has_outlasted_quiet() && !reply.is_error() { conflict() } else { reply }
     }
 

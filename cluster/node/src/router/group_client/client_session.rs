@@ -11,6 +11,9 @@ use crate::encoding::entry::RequestId;
 use crate::router::group_client::GroupClient;
 use crate::state_machine::SESSION_WINDOW_MAX;
 
+/// An idle session leaves the group at most this many bytes of replies to keep.
+const KEPT_BYTES_MAX: usize = 16 * 1024;
+
 /// This node's session with one group.
 #[derive(Debug, Default, evenkeel_derive::Tables)]
 pub(crate) struct ClientSession {
@@ -28,6 +31,9 @@ pub(crate) struct ClientSession {
     window: VecDeque<bool>,
     /// Includes the writes of earlier sessions.
     in_flight: usize,
+    /// Approximately the size of the replies that the group keeps although they have arrived here.
+    kept_bytes: usize,
+    is_acknowledging: bool,
 }
 
 impl ClientSession {
@@ -43,6 +49,9 @@ impl ClientSession {
             self.session = None;
             return None;
         }
+        if self.window.is_empty() {
+            self.kept_bytes = 0; // This write acknowledges all earlier ones.
+        }
         self.last_sequence += 1;
         self.in_flight += 1;
         self.window.push_back(false);
@@ -57,6 +66,21 @@ impl ClientSession {
             self.window[position as usize] = true;
             while self.window.pop_front_if(|is_complete| *is_complete).is_some() {}
         }
+    }
+
+    /// Counts the reply to a write, which the group keeps until a later write acknowledges it. Returns
+    /// whether the caller must see to that, and then call `end_acknowledging`.
+    pub(crate) fn record_reply(&mut self, size: usize) -> bool {
+        self.kept_bytes += size;
+        self.keeps_much() && !std::mem::replace(&mut self.is_acknowledging, true)
+    }
+
+    pub(crate) fn keeps_much(&self) -> bool {
+        KEPT_BYTES_MAX < self.kept_bytes && self.session.is_some()
+    }
+
+    pub(crate) fn end_acknowledging(&mut self) {
+        self.is_acknowledging = false;
     }
 
     fn window_start(&self) -> u64 {
@@ -134,6 +158,20 @@ mod tests {
         assert!(client_session.next_request_id().is_none() && client_session.session.is_none());
         client_session.session = Some(10);
         assert!(client_session.next_request_id().is_some());
+    }
+
+    #[test]
+    fn long_replies_need_an_acknowledgement_until_a_write_follows_all_of_them() {
+        let mut client_session = ClientSession { session: Some(9), ..ClientSession::default() };
+        let writes = [(); 3].map(|()| client_session.next_request_id().unwrap());
+        let must_acknowledge = writes.map(|request_id| {
+            client_session.complete(request_id);
+            client_session.record_reply(KEPT_BYTES_MAX)
+        });
+        assert_eq!(must_acknowledge, [false, true, false]);
+        assert!(client_session.keeps_much());
+        client_session.next_request_id().unwrap();
+        assert!(!client_session.keeps_much());
     }
 
     #[test]
