@@ -15,6 +15,7 @@ use evenkeel_runtime as runtime;
 
 pub(crate) use self::deadline::{Deadline, Outlook, Timeouts};
 pub(crate) use self::features::Feature;
+pub(crate) use self::majority_clock::{MajorityClock, Offset};
 pub(crate) use self::script_clock::ScriptClock;
 pub(crate) use self::settings::{KeyspaceSettings, SettingsTable, TtlSettings};
 pub(crate) use self::shards::{
@@ -28,6 +29,7 @@ use crate::long_work::LongWork;
 
 mod deadline;
 mod features;
+mod majority_clock;
 mod script_clock;
 mod settings;
 mod shards;
@@ -52,6 +54,7 @@ pub(crate) struct NodeContext {
     settings: SettingsTable,
     timeouts: Timeouts,
     long_work: Rc<LongWork>,
+    clock: Rc<MajorityClock>,
     script_clock: ScriptClock,
     lease_counters: LeaseCounters,
 }
@@ -82,6 +85,7 @@ impl NodeContext {
             pipeline_ordering: Cell::default(),
             cluster_version: Cell::default(),
             long_work: Rc::default(),
+            clock: Rc::default(),
             script_clock: ScriptClock::default(),
             lease_counters: LeaseCounters::default(),
         })
@@ -97,6 +101,25 @@ impl NodeContext {
 
     pub(crate) fn lease_counters(&self) -> &LeaseCounters {
         &self.lease_counters
+    }
+
+    pub(crate) fn clock(&self) -> &Rc<MajorityClock> {
+        &self.clock
+    }
+
+    /// Returns the time by which the keys of in-memory keyspaces expire, in Unix milliseconds.
+    #[inline]
+    pub(crate) fn wall_ms(&self) -> u64 {
+        if PlantedBug::CacheTrustsOwnClock.is_planted() {
+            return runtime::clock::wall_ms();
+        }
+        self.clock.now_ms()
+    }
+
+    /// Returns whether an expiry time has passed by `wall_ms`. Reads no clock for a key without one.
+    #[inline]
+    pub(crate) fn has_expired(&self, expires_at_ms: u64) -> bool {
+        expires_at_ms != 0 && expires_at_ms <= self.wall_ms()
     }
 
     pub(crate) fn script_clock(&self) -> &ScriptClock {

@@ -24,9 +24,9 @@ use tokio::sync::oneshot;
 
 use self::dirty::DirtyKeys;
 use self::fetched::Changes;
+use crate::context::NodeContext;
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::pipeline::PipelineOrder;
-use crate::state_machine::is_expired;
 use crate::types::collection::pack;
 
 pub(super) mod access;
@@ -190,10 +190,16 @@ impl DiskTier {
     }
 
     /// Offers an item that was evicted from memory to the disk tier. A root is packed with its table.
-    fn admit(&self, evicted: &Evicted<'_>, value_type: ValueType, table: Option<&ChunkTable>) {
+    fn admit(
+        &self,
+        context: &NodeContext,
+        evicted: &Evicted<'_>,
+        value_type: ValueType,
+        table: Option<&ChunkTable>,
+    ) {
         let Evicted { key, value, expires_at_ms, was_read } = *evicted;
         self.is_evicting.set(true);
-        if has_expired(expires_at_ms) {
+        if context.has_expired(expires_at_ms) {
             return; // A client may have seen it expired; a clock step back must not revive it.
         }
         let changing = self.changing.borrow();
@@ -331,9 +337,4 @@ impl DiskTier {
 
 fn reads_overtake() -> bool {
     planted(Bug::CachedReadOvertakes)
-}
-
-/// Returns whether an expiry time has passed. Reads the clock only for keys that have one.
-fn has_expired(expires_at_ms: u64) -> bool {
-    expires_at_ms != 0 && is_expired(expires_at_ms, runtime::clock::wall_ms())
 }

@@ -3,7 +3,6 @@
 use std::ops::Range;
 
 use evenkeel_core::placement::slots;
-use evenkeel_runtime::clock::wall_ms;
 use evenkeel_wire::reply::Reply;
 
 use super::disk_tier::fetched::FetchedValues;
@@ -75,12 +74,14 @@ impl LocalCache {
     ) -> Result<Lookup, EvalError<'a>> {
         let key = key_of(command);
         if fetched.is_empty()
-            && let Some(Some(value)) = get_unexpired(&mut self.store_mut(), slots::slot(key), key)
+            && let Some(Some(value)) =
+                get_unexpired(&self.context, &mut self.store_mut(), slots::slot(key), key)
             && command.as_plain_lease().is_some()
         {
             return Ok(Lookup { value: Some(value.to_vec().into()), needs_fill: false });
         }
-        let found = Lookup::of(&self.view(&self.store(), fetched), command, wall_ms())?;
+        let found =
+            Lookup::of(&self.view(&self.store(), fetched), command, self.context.wall_ms())?;
         if found.value.is_none() {
             self.disk_tier.record_change(key);
         }

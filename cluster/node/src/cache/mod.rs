@@ -17,7 +17,6 @@ use evenkeel_engine::limits::{KEY_SIZE_MAX, VALUE_SIZE_MAX};
 use evenkeel_engine::store::{
     ChunkTable, Found, Removal, RemovalListener, Store, StoreOptions, Tier, Value,
 };
-use evenkeel_runtime as runtime;
 use evenkeel_wire::peer::pubsub::Change;
 use evenkeel_wire::reply::Reply;
 
@@ -194,7 +193,7 @@ impl LocalCache {
         if self.disk_tier.blocks_read(order) {
             return None;
         }
-        match get_unexpired(&mut self.store_mut(), slots::slot(key), key)? {
+        match get_unexpired(&self.context, &mut self.store_mut(), slots::slot(key), key)? {
             None if self.disk_tier.has(key) => None,
             value => Some(take(value)),
         }
@@ -221,7 +220,7 @@ impl LocalCache {
         key: &[u8],
         take: impl FnOnce(Option<&[u8]>) -> T,
     ) -> Option<T> {
-        get_unexpired(&mut self.store_mut(), slot, key).map(take)
+        get_unexpired(&self.context, &mut self.store_mut(), slot, key).map(take)
     }
 
     /// Like `cache_set`, for a primary.
@@ -277,6 +276,11 @@ impl LocalCache {
         self.value_size_max.update(|known| known.max(size.min(VALUE_SIZE_MAX)));
     }
 
+    /// Returns the time by which the keys expire.
+    pub(crate) fn wall_ms(&self) -> u64 {
+        self.context.wall_ms()
+    }
+
     pub(crate) fn value_size_max(&self) -> usize {
         self.value_size_max.get()
     }
@@ -304,7 +308,7 @@ impl LocalCache {
     /// The store keeps only 32 bits of a version, so a key's token also changes after every 2^32
     /// writes to the keyspace. A changed key never gets an earlier token again.
     fn watch_token(&self, key: &[u8]) -> u64 {
-        let now_ms = runtime::clock::wall_ms();
+        let now_ms = self.context.wall_ms();
         let (store, slot) = (self.store(), slots::slot(key));
         match store.peek(slot, key) {
             Some(found) if is_expired(found.expires_at_ms, now_ms) => ABSENT | found.version,
@@ -320,7 +324,7 @@ impl LocalCache {
     /// Returns the token for a new `WATCH`. Removes the key first if it has expired, because its later
     /// removal would count as a change.
     pub(crate) fn watch(&self, key: &[u8]) -> u64 {
-        remove_if_expired(&mut self.store_mut(), key);
+        remove_if_expired(&mut self.store_mut(), key, self.context.wall_ms());
         self.watch_token(key)
     }
 
@@ -345,7 +349,7 @@ impl LocalCache {
 
     /// Removes a batch of expired keys. Returns whether more may remain.
     pub(crate) fn expire_keys(&self) -> bool {
-        let now_ms = runtime::clock::wall_ms().min(self.expiry_limit_ms.get().unwrap_or(u64::MAX));
+        let now_ms = self.context.wall_ms().min(self.expiry_limit_ms.get().unwrap_or(u64::MAX));
         let has_more = self.store_mut().expire(now_ms, EXPIRED_COUNT_MAX) == EXPIRED_COUNT_MAX;
         if !has_more {
             self.feed.record_sweep(self.number, now_ms);
@@ -418,11 +422,11 @@ impl LocalCache {
         if command.is_on_leases() {
             return self.execute_on_lease(command, fetched, listener);
         }
-        let now_ms = runtime::clock::wall_ms();
+        let now_ms = self.context.wall_ms();
         let store = &mut *self.store_mut();
         if let Some(key) = command.as_get()
             && fetched.is_empty()
-            && let Some(value) = get_unexpired(store, slots::slot(key), key)
+            && let Some(value) = get_unexpired(&self.context, store, slots::slot(key), key)
         {
             return value.map_or(Reply::Null, Reply::bulk);
         }
@@ -518,8 +522,8 @@ fn new_store(context: &NodeContext, settings: &KeyspaceSettings) -> Store {
     store
 }
 
-fn remove_if_expired(store: &mut Store, key: &[u8]) {
-    let (slot, now_ms) = (slots::slot(key), runtime::clock::wall_ms());
+fn remove_if_expired(store: &mut Store, key: &[u8], now_ms: u64) {
+    let slot = slots::slot(key);
     if store.peek(slot, key).is_some_and(|found| is_expired(found.expires_at_ms, now_ms)) {
         store.remove_expired(slot, key, now_ms);
     }
@@ -547,11 +551,14 @@ pub(crate) fn salt_token(token: u64, salt: u64) -> u64 {
 
 /// Returns a key's value and records the access. Returns `Some(None)` if the key is absent or has
 /// expired, and `None` if it is no string.
-fn get_unexpired<'a>(store: &'a mut Store, slot: u16, key: &[u8]) -> Option<Option<&'a [u8]>> {
+fn get_unexpired<'a>(
+    context: &NodeContext,
+    store: &'a mut Store,
+    slot: u16,
+    key: &[u8],
+) -> Option<Option<&'a [u8]>> {
     let Some((found, value_type)) = store.get_typed(slot, key) else { return Some(None) };
-    // Most keys have no expiry, so avoid reading the clock for them.
-    let is_expired =
-        found.expires_at_ms != 0 && is_expired(found.expires_at_ms, runtime::clock::wall_ms());
+    let is_expired = context.has_expired(found.expires_at_ms);
     match found.value {
         Value::Memory(value) if !is_expired => {
             (value_type == ValueType::STRING).then_some(Some(value))

@@ -3,7 +3,6 @@
 use evenkeel_core::placement::slots;
 use evenkeel_engine::flash::KeyHash;
 use evenkeel_engine::store::Store;
-use evenkeel_runtime as runtime;
 use evenkeel_wire::peer::pubsub::Change;
 use evenkeel_wire::reply::Reply;
 
@@ -54,7 +53,8 @@ impl LocalCache {
         if watches.any(|(key, token)| self.watch_token(key) ^ scope.token_mask != *token) {
             return (Reply::NullArray, Effects::default());
         }
-        let (store, now_ms) = (self.store(), runtime::clock::wall_ms());
+        let store = self.store();
+        let now_ms = self.context.wall_ms();
         let time_ms = || now_ms;
         let keys = ShardKeys::new(&store, None, &time_ms);
         let has_all_keys = scope.on_flush.is_some() && !self.has_disk_tier();

@@ -98,7 +98,7 @@ impl LocalCache {
         let write_all = || {
             for write in writes {
                 if self.feed.is_wanted() && write.value.is_some() {
-                    remove_if_expired(store, &write.key); // This reports the expiry.
+                    remove_if_expired(store, &write.key, self.context.wall_ms()); // This reports the expiry.
                 }
                 self.apply_write(store, write);
             }

@@ -12,7 +12,6 @@ use bytes::Bytes;
 use evenkeel_core::placement::catalog::KeyspaceId;
 use evenkeel_engine::Location;
 use evenkeel_engine::store::Store;
-use evenkeel_runtime::clock::wall_ms;
 
 use super::Caches;
 use super::requests::Freed;
@@ -121,12 +120,12 @@ impl<'a> Candidates<'a> {
         &mut self,
         all: &'c [Candidate],
         takes_all: bool,
+        now_ms: u64,
     ) -> Vec<&'c Candidate> {
         if takes_all {
             self.ttl_limits_ms.clear();
             return all.iter().collect();
         }
-        let now_ms = wall_ms();
         let ttl_ms = |candidate: &Candidate| candidate.expires_at_ms.saturating_sub(now_ms);
         for (keyspace, _) in self.caches.iter().filter(|(_, policy)| policy.evicts_by_expiry()) {
             let own = all.iter().filter(|candidate| keyspace_of(candidate.group) == *keyspace);

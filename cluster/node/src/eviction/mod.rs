@@ -159,7 +159,7 @@ impl Evictor {
             self.is_held(candidate.group) && !self.requests.is_waiting_for(candidate.group)
         });
         let mut by_group = BTreeMap::<u32, Vec<&Candidate>>::new();
-        for candidate in candidates.select(&examined, takes_all) {
+        for candidate in candidates.select(&examined, takes_all, self.context.wall_ms()) {
             candidate.reload(&mut self.storage.store_of_mut(candidate.group));
             by_group.entry(candidate.group).or_default().push(candidate);
         }

@@ -41,7 +41,6 @@ use crate::context::{NodeContext, PLACEMENT_GROUP};
 use crate::placement::Placement;
 use crate::replication::Groups;
 use crate::router::GroupClient;
-use crate::state_machine::Moment;
 use crate::storage::{KeySpill, Quota, Storage};
 use crate::transport::Peers;
 
@@ -209,7 +208,7 @@ impl MultiMaster {
 
     /// Returns the wall time, or that of the majority if this node's clock is wrong.
     fn now_ms(&self) -> u64 {
-        self.peers.majority_clock().correct(Moment::now()).wall_ms
+        self.context.clock().now_ms()
     }
 }
 

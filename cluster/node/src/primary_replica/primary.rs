@@ -8,7 +8,6 @@ use evenkeel_core::placement::catalog::{KeyspaceId, ShardId};
 use evenkeel_core::placement::slots::{self, SLOT_COUNT};
 use evenkeel_core::planted::PlantedBug;
 use evenkeel_core::primary_replica::Serving;
-use evenkeel_runtime as runtime;
 use evenkeel_wire::peer::primary_replica::Entry;
 use evenkeel_wire::reply::Reply;
 
@@ -186,7 +185,8 @@ impl Executor {
                 Reply::OK
             }
             Some(scan) => {
-                let (slots, now_ms) = (keyspace.slots_of(id.shard), runtime::clock::wall_ms());
+                let slots = keyspace.slots_of(id.shard);
+                let now_ms = self.host.context.wall_ms();
                 let evaluate = || key_scan::evaluate(scan, &cache.store(), slots, now_ms, None);
                 let evaluated = self.host.context.long_work().run(evaluate).ok_or(MustWait)?;
                 evaluated.expect("keys of an in-memory keyspace are never spilled").0

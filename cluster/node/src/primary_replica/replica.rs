@@ -124,7 +124,7 @@ fn apply_to_history(keyspace: &Keyspace, entry: Entry<'_>, follows: impl Fn(Shar
             keyspace.intents().remove_copy(shard, transaction);
         }
         Entry::Intent { shard, transaction, piece } if follows(shard) => {
-            keyspace.intents().add_piece(shard, transaction, piece);
+            keyspace.intents().add_piece(shard, transaction, piece, keyspace.cache().wall_ms());
         }
         Entry::Decision { shards: [_, ..], .. }
             if PlantedBug::DecisionNotReplicated.is_planted() => {}

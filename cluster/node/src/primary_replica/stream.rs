@@ -10,7 +10,6 @@ use evenkeel_core::placement::slots;
 use evenkeel_core::primary_replica::{Ack, Input, Serving};
 use evenkeel_core::probes::Probe;
 use evenkeel_engine::store::{ChunkTable, Value};
-use evenkeel_runtime as runtime;
 use evenkeel_wire::peer::primary_replica::{Entry, Message, TableChange};
 use evenkeel_wire::reply::Reply;
 
@@ -20,7 +19,6 @@ use super::outbox::Repair;
 use super::replies::Executed;
 use crate::context::{Feature, now};
 use crate::protocol_events::{ProtocolEvent, has_listener};
-use crate::state_machine::is_expired;
 
 /// Writes wait while a replica has not acknowledged this many bytes.
 pub(super) const BACKLOG_BYTES_MAX: usize = 4 * 1024 * 1024;
@@ -109,7 +107,7 @@ impl Host {
             u64::from((version as u32).wrapping_sub(version_before as u32).wrapping_sub(1))
                 < write_count
         };
-        let is_live = |at_ms: u64| at_ms == 0 || !is_expired(at_ms, runtime::clock::wall_ms());
+        let is_live = |at_ms: u64| !self.context.has_expired(at_ms);
         for key in keys {
             let slot = slots::slot(key);
             let entry =

@@ -123,7 +123,7 @@ impl ChangeFeed {
             position = matches!(event, Event::Expired).then(|| Position {
                 shard: u32::from(id.0) << 16 | u32::from(shard),
                 after: self.swept_ms.borrow().get(&keyspace).map_or(0, |it| *it),
-                upto: evenkeel_runtime::clock::wall_ms(),
+                upto: context.wall_ms(),
             });
         }
         Probe::RemovalReported.reach();

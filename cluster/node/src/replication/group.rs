@@ -19,7 +19,7 @@ use evenkeel_runtime as runtime;
 use tokio::sync::{Notify, oneshot};
 
 use super::leader::large_write::LargeWrite;
-use crate::context::NodeContext;
+use crate::context::{MajorityClock, NodeContext};
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::encoding::bounds::Bounds;
 use crate::encoding::entry::LeaderTerm;
@@ -36,7 +36,6 @@ use crate::replication::stall::Stall;
 use crate::replication::unapplied::Unapplied;
 use crate::state_machine::{Clock, Moment, SnapshotView, StateMachine, TimeMapping};
 use crate::storage::UnappliedBytes;
-use crate::transport::MajorityClock;
 
 /// Maximum number of leases that one call of `expire_fill_leases` frees.
 const EXPIRED_LEASES_MAX: usize = 1_024;
@@ -272,7 +271,7 @@ impl Group {
 
     /// Like `time_ms`, for a caller that has already read the clocks.
     pub(crate) fn time_ms_at(&self, now: Moment) -> u64 {
-        self.clock.time_ms(self.majority_clock.correct(now))
+        self.clock.time_ms(now.corrected(&self.majority_clock))
     }
 
     /// Returns how far the group's time is ahead of the wall time, in milliseconds.
@@ -281,7 +280,7 @@ impl Group {
     }
 
     fn time_lead_ms_at(&self, now: Moment) -> u64 {
-        let now = self.majority_clock.correct(now);
+        let now = now.corrected(&self.majority_clock);
         self.clock.time_ms(now) - now.wall_ms
     }
 

@@ -96,7 +96,7 @@ impl Groups {
     ) -> Rc<Groups> {
         let (mut built_in, others) = (Vec::new(), CellMap::new(2 * SHARD_TOTAL_MAX));
         for group in groups {
-            let group = Group { majority_clock: Rc::clone(peers.majority_clock()), ..group };
+            let group = Group { majority_clock: Rc::clone(context.clock()), ..group };
             match keyspace_of(group.number) {
                 DEFAULT_ID => built_in.push(RefCell::new(group)),
                 _ => others.insert(group.number, group),
@@ -153,7 +153,7 @@ impl Groups {
 
     /// Adds a group of a keyspace that is being opened.
     pub(super) fn insert(&self, group: Group) {
-        let majority_clock = Rc::clone(self.peers.majority_clock());
+        let majority_clock = Rc::clone(self.context.clock());
         self.others.insert(group.number, Group { majority_clock, ..group });
     }
 
@@ -176,7 +176,7 @@ impl Groups {
 
     /// Replaces the placeholder of a group.
     pub(crate) fn replace(&self, group: Group) {
-        let (number, majority_clock) = (group.number, Rc::clone(self.peers.majority_clock()));
+        let (number, majority_clock) = (group.number, Rc::clone(self.context.clock()));
         *self.get_mut(number) = Group { majority_clock, ..group };
     }
 

@@ -118,7 +118,8 @@ impl Node {
             if self.context.is_closing() {
                 return false; // Nothing may be appended to a log that is being closed.
             }
-            let more_in_cache = self.cache.expire_keys() | self.memory_keyspaces.expire_keys();
+            let more_in_cache = !self.warm_restart.defers_expiry()
+                && (self.cache.expire_keys() | self.memory_keyspaces.expire_keys());
             let more_in_default = self.expiry.expire_keys(cursor);
             if !more_in_cache && !more_in_default {
                 return false;

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use evenkeel_engine::store::Store;
 use evenkeel_runtime as runtime;
-use evenkeel_runtime::clock::wall_ms;
 use evenkeel_wire::reply::Reply;
 
 use crate::context::Shards;
@@ -43,7 +42,12 @@ impl Node {
 
     /// `route` stands for one store.
     fn purge_due(self: &Rc<Node>, keyspace: u8, route: Route, in_flight: &Rc<()>) {
-        let (now_ms, start_us, mut due) = (wall_ms(), runtime::clock::monotonic_us(), Vec::new());
+        if self.warm_restart.defers_expiry() {
+            return;
+        }
+        let now_ms = self.context.wall_ms();
+        let start_us = runtime::clock::monotonic_us();
+        let mut due = Vec::new();
         let leads = |slot: u16| match route {
             Route::Consensus(shards) => self.client.has_lease(shards.group_of(slot)),
             Route::PrimaryReplica(id) => self.primary_replica.host.is_primary(id, slot),

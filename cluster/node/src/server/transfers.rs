@@ -177,7 +177,7 @@ impl Transfer {
             payload::parts_of(
                 command.payload().unwrap_or_default(),
                 &target,
-                runtime::clock::wall_ms(),
+                self.node.context.wall_ms(),
             )
         };
         let parts =

@@ -3,7 +3,7 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
-use evenkeel_core::consensus::{Input, ReplicaId};
+use evenkeel_core::consensus::Input;
 use evenkeel_core::placement::PlacementMap;
 use evenkeel_engine::store::Store;
 use evenkeel_runtime as runtime;
@@ -70,7 +70,7 @@ pub(super) fn assemble(
     }
     let quota = Quota::new(&context, &storage);
     let spill = KeySpill::new(&context, &storage);
-    let peers = peers(context.config(), replica, &map, security);
+    let peers = peers(&context, &map, security);
     peers.set_durable(storage.engine().durable().0);
     let gossip = Gossip::new(&peers);
     let placement =
@@ -298,14 +298,12 @@ fn connect_callbacks(spill: &KeySpill, groups: &Rc<Groups>, catch_up: &Rc<CatchU
     });
 }
 
-fn peers(
-    config: &NodeConfig,
-    replica: ReplicaId,
-    map: &PlacementMap,
-    security: &Security,
-) -> Rc<Peers> {
+fn peers(context: &NodeContext, map: &PlacementMap, security: &Security) -> Rc<Peers> {
+    let config = context.config();
+    let replica = context.replica();
     let me = NodeIdentity { cluster: config.cluster.id, replica, name: config.name.clone() };
-    let peers = Rc::new(Peers::new(me, &config.cluster.members).with_security(security.clone()));
+    let peers = Peers::new(me, &config.cluster.members);
+    let peers = Rc::new(peers.with_security(security.clone()).with_clock(context.clock()));
     peers.update(map);
     peers
 }

@@ -17,6 +17,7 @@
 use evenkeel_core::consensus::Micros;
 use evenkeel_runtime as runtime;
 
+use crate::context::MajorityClock;
 use crate::diagnostics::bugs::{Bug, planted};
 
 /// While the group's time is ahead of the wall clock, it runs slower by one part in this many. A
@@ -50,6 +51,11 @@ impl Moment {
         let monotonic_us = self.monotonic_us.saturating_sub(earlier.monotonic_us);
         let wall_ms = self.wall_ms.saturating_sub(earlier.wall_ms);
         monotonic_us.max(wall_ms.saturating_sub(1).saturating_mul(1000)) // 1 ms may be rounding.
+    }
+
+    /// Returns this moment, with the majority's time if this node's wall clock is wrong.
+    pub(crate) fn corrected(self, clock: &MajorityClock) -> Moment {
+        Moment { wall_ms: clock.correct(self.monotonic_us, self.wall_ms), ..self }
     }
 
     /// Returns the monotonic time in the type that the consensus core uses.

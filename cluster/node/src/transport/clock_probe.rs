@@ -9,8 +9,8 @@ use evenkeel_wire::peer::Message as Frame;
 use evenkeel_wire::peer::messages::{ForwardOutcome, ForwardReply};
 
 use super::NodeMessage;
+use crate::context::Offset;
 use crate::transport::link::encode;
-use crate::transport::majority_clock::Offset;
 
 /// Interval between probes, and the time after which a probe counts as lost.
 const PROBE_INTERVAL_US: u64 = 1_000_000;

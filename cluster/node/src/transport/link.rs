@@ -9,8 +9,6 @@
 //! new member that their configuration does not list. Updating the map may need the vote of a node
 //! that has moved, so that node advertises its new address to all peers until the map has it.
 
-use crate::transport::clock_probe::ClockProbe;
-use crate::transport::majority_clock::MajorityClock;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -36,8 +34,10 @@ use self::versions::Reported;
 use self::wakeup::Wakeup;
 use self::watchdog::Watchdog;
 use crate::config::Member;
+use crate::context::MajorityClock;
 use crate::diagnostics::counters::count;
 use crate::transport::clock_drift::{ClockDrift, REPORT_INTERVAL_US, Reading};
+use crate::transport::clock_probe::ClockProbe;
 use crate::transport::security::Security;
 use crate::transport::send_queue::SendQueue;
 
@@ -305,6 +305,11 @@ impl Peers {
 
     pub(crate) fn with_security(self, security: Security) -> Peers {
         Peers { security, ..self }
+    }
+
+    /// Makes the readings of the peers' wall clocks correct this clock.
+    pub(crate) fn with_clock(self, clock: &Rc<MajorityClock>) -> Peers {
+        Peers { majority_clock: Rc::clone(clock), ..self }
     }
 
     /// Applies a new placement map: each member's current replica id and address.

@@ -16,7 +16,6 @@
 //! | `rollback_guard` | detection of peers that lost durable records |
 //! | `clock_drift` | detection of clocks that drift more than leases allow |
 //! | `clock_probe` | readings of a peer's wall clock |
-//! | `majority_clock` | the wall time on which most nodes agree |
 
 pub(crate) use self::forward::wire::NodeMessage;
 pub(crate) use self::forward::wire::decode_request;
@@ -27,7 +26,6 @@ pub(crate) use self::listener::{
     ListenerState, PeerHandler, Phase, READ_BYTES, REFUSED_AS_KNOWN, Refusals, next_frame,
     run_listener,
 };
-pub(crate) use self::majority_clock::MajorityClock;
 pub(crate) use self::pending::PendingRequests;
 pub(crate) use self::security::Security;
 pub(crate) use self::send_queue::{SendQueue, payload_size};
@@ -38,7 +36,6 @@ pub(crate) mod codec;
 mod forward;
 mod link;
 mod listener;
-mod majority_clock;
 mod pending;
 mod rollback_guard;
 mod security;

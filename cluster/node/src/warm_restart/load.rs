@@ -10,7 +10,7 @@ use evenkeel_engine::keys::Encryption;
 use evenkeel_engine::limits::{KEY_SIZE_MAX, VALUE_SIZE_MAX};
 use evenkeel_engine::save_file::{Reader, SaveFileError, Stamp};
 use evenkeel_engine::store::{ChunkTable, Hint, Store};
-use evenkeel_runtime::{self as runtime, clock};
+use evenkeel_runtime as runtime;
 use evenkeel_wire::peer::primary_replica::{Entries, Entry, TableChange};
 use prost::Message as _;
 
@@ -32,6 +32,8 @@ pub(super) struct Loader {
     caches: Vec<(KeyspaceId, Rc<LocalCache>)>,
     /// The latest chunk table that exceeded its store's budget.
     skipped_table: Option<u64>,
+    /// Keys that have expired by this time are skipped.
+    now_ms: u64,
     key_count: u64,
 }
 
@@ -48,8 +50,8 @@ pub(super) fn open(
 }
 
 impl Loader {
-    pub(super) fn new(caches: Vec<(KeyspaceId, Rc<LocalCache>)>) -> Loader {
-        Loader { caches, skipped_table: None, key_count: 0 }
+    pub(super) fn new(caches: Vec<(KeyspaceId, Rc<LocalCache>)>, now_ms: u64) -> Loader {
+        Loader { caches, skipped_table: None, now_ms, key_count: 0 }
     }
 
     /// Loads the blocks after the manifest. After an error, the keys before it are loaded.
@@ -102,7 +104,6 @@ impl Loader {
         entries: &[(u16, Entry<'_>)],
         read_count: u8,
     ) -> Result<(), SaveFileError> {
-        let now_ms = clock::wall_ms();
         for &(keyspace, entry) in entries {
             let Some((_, cache)) = self.caches.iter().find(|(id, _)| id.0 == keyspace) else {
                 continue;
@@ -126,7 +127,7 @@ impl Loader {
             }
             let (slot, value_type) = (slots::slot(key), ValueType::from_byte(value_type));
             let table = ChunkTable::id_in(value, value_type);
-            let is_wanted = !is_expired(expires_at_ms, now_ms)
+            let is_wanted = !is_expired(expires_at_ms, self.now_ms)
                 && table.is_none_or(|id| cache.store_mut().opened_table(id).is_some())
                 && has_room(&cache.store(), Store::item_size(key, value.len(), 0), expires_at_ms);
             if is_wanted && cache.put_copy(slot, key, (value, value_type), expires_at_ms) {

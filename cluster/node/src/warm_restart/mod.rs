@@ -55,6 +55,7 @@ pub(crate) struct WarmRestart {
     is_enabled: Cell<bool>,
     /// `cache` is on disk anyway, so it is saved whatever the setting and the cluster version.
     has_disk_tier: Cell<bool>,
+    has_loaded_keys: Cell<bool>,
     stop_begun_us: Cell<Option<u64>>,
 }
 
@@ -77,6 +78,7 @@ impl WarmRestart {
             options: RefCell::default(),
             is_enabled: Cell::default(),
             has_disk_tier: Cell::default(),
+            has_loaded_keys: Cell::default(),
             stop_begun_us: Cell::default(),
         })
     }
@@ -103,6 +105,12 @@ impl WarmRestart {
         }
     }
 
+    /// Returns whether expired keys must stay in memory, because they were loaded and this node's clock
+    /// may be ahead.
+    pub(crate) fn defers_expiry(&self) -> bool {
+        self.has_loaded_keys.get() && !self.is_clock_trusted()
+    }
+
     /// Starts the shutdown timeout, unless it has started. Returns whether the node will save its shards.
     pub(crate) fn begin_stop(&self) -> bool {
         self.stop_begun_us.update(|begun_us| begun_us.or_else(|| Some(monotonic_us())));
@@ -126,7 +134,8 @@ impl WarmRestart {
         let deadline_us = self.stop_begun_us.get().unwrap_or(started_us) + timeout_us;
         let stamp = self.stamp(self.storage.engine().generation());
         let (engine, mut keys) = (&self.context.config().engine, 0);
-        let target = save::Target { file: &*options.file, stamp, engine, deadline_us };
+        let now_ms = self.trusted_time_ms();
+        let target = save::Target { file: &*options.file, stamp, engine, deadline_us, now_ms };
         let result = save::write(target, &manifest, &sources, &mut keys).await;
         let ms = (monotonic_us() - started_us) / 1_000;
         match result {
@@ -136,6 +145,15 @@ impl WarmRestart {
                 "could not save all in-memory keys; the next start will lack the others"
             ),
         }
+    }
+
+    fn is_clock_trusted(&self) -> bool {
+        self.context.clock().is_checked() || self.placement.map().nodes().len() == 1
+    }
+
+    /// Returns a time by which keys have certainly expired.
+    fn trusted_time_ms(&self) -> u64 {
+        if self.is_clock_trusted() { self.context.wall_ms() } else { 0 }
     }
 
     fn saves_all(&self) -> bool {
@@ -167,9 +185,10 @@ impl WarmRestart {
             }
         };
         let caches = self.caches_for(&manifest);
-        let mut loader = Loader::new(caches.clone());
+        let mut loader = Loader::new(caches.clone(), self.trusted_time_ms());
         let result = loader.load_blocks(&mut reader, &self.memory_pool).await;
         let keys = loader.finish();
+        self.has_loaded_keys.set(keys != 0);
         let mut copies = manifest.saved_copies();
         copies.copies.retain(|shard, _| caches.iter().any(|(id, _)| *id == shard.keyspace));
         copies.is_partial |= result.is_err() || copies.copies.len() < manifest.copy_count();

@@ -41,6 +41,8 @@ pub(super) struct Target<'a> {
     pub(super) stamp: Stamp,
     pub(super) engine: &'a evenkeel_engine::Options,
     pub(super) deadline_us: u64,
+    /// Keys that have expired by this time are left out.
+    pub(super) now_ms: u64,
 }
 
 /// Collects entries into blocks.
@@ -51,6 +53,7 @@ struct Blocks<'a> {
     key_count: u64,
     saved_count: &'a mut u64,
     deadline_us: u64,
+    now_ms: u64,
 }
 
 impl Source {
@@ -84,7 +87,7 @@ impl Source {
 
 /// Writes the file, and counts its keys in `saved_count`. After an error, the file has those keys.
 pub(super) async fn write(
-    Target { file, stamp, engine, deadline_us }: Target<'_>,
+    Target { file, stamp, engine, deadline_us, now_ms }: Target<'_>,
     manifest: &Manifest,
     sources: &[Source],
     saved_count: &mut u64,
@@ -94,7 +97,7 @@ pub(super) async fn write(
     let mut writer = Writer::create(target, stamp, engine.encryption.as_ref(), engine.compress)?;
     writer.write_block(&manifest.encode_to_vec())?;
     let mut blocks =
-        Blocks { writer, block: BytesMut::new(), key_count: 0, saved_count, deadline_us };
+        Blocks { writer, block: BytesMut::new(), key_count: 0, saved_count, deadline_us, now_ms };
     let written = blocks.add_all(sources).await;
     let finished = blocks.writer.finish(written.is_ok());
     written.and(finished)
@@ -117,10 +120,9 @@ impl Blocks<'_> {
     }
 
     async fn add_keys(&mut self, source: &Source, role: Role, was_read: bool) -> io::Result<()> {
-        let now_ms = clock::wall_ms();
         for (slot, item, value_type) in source.store.items_by_age(was_read) {
             if source.roles[usize::from(slot)] != Some(role)
-                || is_expired(item.expires_at_ms, now_ms)
+                || is_expired(item.expires_at_ms, self.now_ms)
             {
                 continue;
             }

@@ -25,7 +25,7 @@ pub(super) struct Keyspace {
 impl Keyspace {
     pub(super) fn of(world: &World, workload: NamedWorkload) -> Keyspace {
         use NamedWorkload::{
-            Appends, CachedBank, CachedCollections, FieldTtls, Leases, MultiMaster,
+            Appends, CachedBank, CachedCollections, Expiries, FieldTtls, Leases, MultiMaster,
             MultiMasterCommands, PaxosCommands, PrimaryReplica, PrimaryReplicaCommands,
             UntouchedKeys,
         };
@@ -39,7 +39,9 @@ impl Keyspace {
             PrimaryReplicaCommands | CachedCollections => {
                 (Replication::PrimaryReplica, losses::MODEL)
             }
-            Appends | FieldTtls | UntouchedKeys if has(&[PrimaryReplica, CachedBank, Leases]) => {
+            Appends | Expiries | FieldTtls | UntouchedKeys
+                if has(&[PrimaryReplica, CachedBank, Leases]) =>
+            {
                 (Replication::PrimaryReplica, losses::MODEL)
             }
             _ => (Replication::Paxos, 0),

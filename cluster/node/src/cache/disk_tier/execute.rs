@@ -13,7 +13,6 @@ use bytes::Bytes;
 use evenkeel_core::placement::slots;
 use evenkeel_engine::EngineError;
 use evenkeel_engine::flash::{Flash, Taken};
-use evenkeel_engine::store::Store;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::reply::Reply;
 
@@ -21,7 +20,7 @@ use crate::api::Execution;
 use crate::cache::disk_tier::access::{AccessIntent, intents_of};
 use crate::cache::disk_tier::dirty::DirtyKeys;
 use crate::cache::disk_tier::fetched::FetchedValues;
-use crate::cache::disk_tier::{DiskTier, Stage, has_expired, reads_overtake};
+use crate::cache::disk_tier::{DiskTier, Stage, reads_overtake};
 use crate::cache::{LocalCache, Scope};
 use crate::command::transaction::Transaction;
 use crate::command::{Invocation, OwnedInvocation};
@@ -112,9 +111,10 @@ impl LocalCache {
     ) -> Result<(), EngineError> {
         let taken = Flash::take(cache_disk.disk, cache_disk.options).await?;
         let disk_tier = Rc::clone(&self.disk_tier);
+        let context = Rc::clone(&self.context);
         disk_tier.begin_loading();
         self.store_mut().set_table_eviction_listener(Box::new(
-            move |evicted, value_type, table| disk_tier.admit(evicted, value_type, table),
+            move |evicted, value_type, table| disk_tier.admit(&context, evicted, value_type, table),
         ));
         drop(runtime::spawn(Rc::clone(self).run_disk_tier(taken)));
         Ok(())
@@ -166,11 +166,16 @@ impl LocalCache {
             }
             return waits || intent.clears;
         }
-        let store = self.store();
         // An expired key counts as not in memory: its disk copy must be invalidated before a client
         // sees it as expired.
-        let needs_disk = |key: &[u8]| disk_tier.has(key) && !is_live_in_memory(&store, key);
+        let needs_disk = |key: &[u8]| disk_tier.has(key) && !self.is_live_in_memory(key);
         disk_tier.blocks_read(order) || command.keys().any(needs_disk)
+    }
+
+    pub(super) fn is_live_in_memory(&self, key: &[u8]) -> bool {
+        let store = self.store();
+        let found = store.peek(slots::slot(key), key);
+        found.is_some_and(|found| !self.context.has_expired(found.expires_at_ms))
     }
 
     fn execute_listing(
@@ -270,9 +275,4 @@ impl Drop for Pause {
             disk_tier.with(Flash::resume);
         }
     }
-}
-
-pub(super) fn is_live_in_memory(store: &Store, key: &[u8]) -> bool {
-    let found = store.peek(slots::slot(key), key);
-    found.is_some_and(|found| !has_expired(found.expires_at_ms))
 }

@@ -21,7 +21,7 @@ use evenkeel_wire::command::options::Scan;
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 
-use super::{POLL_INTERVAL, ReadResult, has_expired};
+use super::{POLL_INTERVAL, ReadResult};
 use crate::cache::LocalCache;
 use crate::command::scan::{self, Filter, Place};
 use crate::command::{AllKeys, Invocation, OwnedInvocation};
@@ -138,7 +138,7 @@ impl LocalCache {
                 break;
             }
             steps += filter.cost(&key);
-            if has_expired(expires_at_ms) {
+            if self.context.has_expired(expires_at_ms) {
                 // Nothing else removes it from disk before its segment is evicted.
                 let _no_wait =
                     self.disk_tier.with(|flash| flash.invalidate([&key[..]].into_iter()));

@@ -13,9 +13,9 @@ use evenkeel_wire::reply::Reply;
 use tokio::sync::oneshot;
 
 use crate::cache::LocalCache;
+use crate::cache::disk_tier::POLL_INTERVAL;
 use crate::cache::disk_tier::access::AccessIntent;
 use crate::cache::disk_tier::fetched::{ChangeWatch, FetchedValues};
-use crate::cache::disk_tier::{POLL_INTERVAL, has_expired};
 use crate::evaluation::REPLY_SIZE_MAX;
 use crate::evaluation::events::Event;
 use crate::pipeline::Permit;
@@ -185,7 +185,7 @@ impl LocalCache {
     ) {
         let store = &mut *self.store_mut();
         if !is_in_memory(store, key)
-            && !has_expired(*expires_at_ms)
+            && !self.context.has_expired(*expires_at_ms)
             && store.fits(key.len(), value.len())
         {
             let version = self.next_version();
@@ -208,7 +208,7 @@ impl LocalCache {
     fn is_expired(&self, key: &Bytes, fetched: &FetchedValues) -> bool {
         let in_memory = self.store().peek(slots::slot(key), key).map(|found| found.expires_at_ms);
         let expires_at_ms = in_memory.or_else(|| fetched.expires_at_ms(key)).unwrap_or(0);
-        has_expired(expires_at_ms)
+        self.context.has_expired(expires_at_ms)
     }
 }
 

@@ -8,7 +8,6 @@ use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 
 use super::access::AccessIntent;
-use super::execute::is_live_in_memory;
 use super::fetched::FetchedValues;
 use crate::cache::{LocalCache, Scope};
 use crate::command::script;
@@ -34,7 +33,7 @@ impl LocalCache {
             let is_unread = |key: &[u8]| {
                 self.disk_tier.has(key)
                     && !intents.contains_key(key)
-                    && !is_live_in_memory(&self.store(), key)
+                    && !self.is_live_in_memory(key)
             };
             let start_us = now().0;
             let evaluate =
@@ -74,7 +73,7 @@ impl LocalCache {
                 self.disk_tier.mark_dirty(key);
             }
             if self.disk_tier.has(key)
-                && (changes || !is_live_in_memory(&self.store(), key))
+                && (changes || !self.is_live_in_memory(key))
                 && intents.get(key).is_none_or(|prepared| changes && !prepared.changes)
             {
                 let intent = AccessIntent { inspects: true, reads: true, changes, clears: false };

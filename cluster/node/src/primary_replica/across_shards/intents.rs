@@ -12,7 +12,6 @@ use evenkeel_core::placement::catalog::ShardId;
 use evenkeel_core::planted::PlantedBug;
 use evenkeel_core::primary_replica::Input;
 use evenkeel_core::probes::Probe;
-use evenkeel_runtime::clock::wall_ms;
 use evenkeel_wire::peer::primary_replica::Entry;
 use prost::Message as _;
 
@@ -83,8 +82,8 @@ impl Intent {
 
 impl Intents {
     /// Applies an `Entry::Intent`.
-    pub(crate) fn add_piece(&mut self, shard: u16, id: TransactionId, piece: &[u8]) {
-        let new = || IntentCopy { encoded: Vec::new(), arrived_ms: wall_ms() };
+    pub(crate) fn add_piece(&mut self, shard: u16, id: TransactionId, piece: &[u8], now_ms: u64) {
+        let new = || IntentCopy { encoded: Vec::new(), arrived_ms: now_ms };
         self.copies.entry((shard, id)).or_insert_with(new).encoded.extend_from_slice(piece);
     }
 

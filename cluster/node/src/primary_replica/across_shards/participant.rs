@@ -10,7 +10,6 @@ use evenkeel_core::placement::catalog::ShardId;
 use evenkeel_core::planted::PlantedBug;
 use evenkeel_core::primary_replica::{Input, Process};
 use evenkeel_core::probes::Probe;
-use evenkeel_runtime::clock::wall_ms;
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::peer::primary_replica::Entry;
 use evenkeel_wire::reply::Reply;
@@ -201,7 +200,7 @@ impl Participant {
                     id,
                     coordinator,
                     run_id: read.run_id,
-                    locked_ms: wall_ms(),
+                    locked_ms: self.host.context.wall_ms(),
                     ..Participation::default()
                 }
             }

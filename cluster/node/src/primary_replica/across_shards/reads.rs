@@ -4,7 +4,6 @@ use bytes::Bytes;
 use evenkeel_core::placement::slots;
 use evenkeel_engine::ValueType;
 use evenkeel_engine::store::{ChunkTable, Store, Value};
-use evenkeel_runtime::clock::wall_ms;
 use evenkeel_wire::reply::Reply;
 
 use super::participant::{Participant, Participation};
@@ -44,7 +43,8 @@ impl Participant {
         if let Some(key) = ids.iter().find(is_taken) {
             return if read.waits { Err(NotExecuted::Locked(*key)) } else { Ok(conflict()) };
         }
-        let (cache, wall_ms) = (keyspace.cache(), wall_ms());
+        let cache = keyspace.cache();
+        let wall_ms = self.host.context.wall_ms();
         let mut early = Early { budget: batch_limit(EARLY_BYTES_MAX), chunks: Vec::new() };
         let mut keys = Vec::with_capacity(ids.len());
         for key in &read.keys {

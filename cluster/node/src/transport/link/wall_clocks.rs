@@ -1,19 +1,13 @@
 //! Drives the clock probes and feeds their readings to the `MajorityClock`. In a sparse cluster,
 //! only the clocks of the placement voters are read.
 
-use std::rc::Rc;
-
 use evenkeel_wire::peer::messages::ForwardReply;
 
+use crate::context::Offset;
 use crate::state_machine::Moment;
 use crate::transport::link::Peers;
-use crate::transport::majority_clock::{MajorityClock, Offset};
 
 impl Peers {
-    pub(crate) fn majority_clock(&self) -> &Rc<MajorityClock> {
-        &self.majority_clock
-    }
-
     /// Returns how far each peer's wall clock is at least ahead of this node's, or behind it if
     /// negative. Omits the peers without a recent reading.
     pub(crate) fn clock_offsets_ms(&self) -> Vec<(String, i64)> {
@@ -45,7 +39,7 @@ impl Peers {
     pub(super) fn probe_clocks(&self) {
         self.update_majority_clock();
         let now = Moment::now();
-        let is_overridden = self.majority_clock.correct(now) != now;
+        let is_overridden = now.corrected(&self.majority_clock) != now;
         for link in &*self.reference_links.borrow() {
             if link.clock_probe.borrow_mut().tick(is_overridden) {
                 link.wakeup.notify();

@@ -1,14 +1,14 @@
-//! Keeps one wrong wall clock from moving a shard's time.
+//! The wall time by which keys expire in every mode, which one wrong clock does not move.
 //!
-//! A shard's time never goes back, so a leader whose clock is ahead would expire keys for good. Each
-//! node therefore compares its wall clock with its peers' (see `clock_probe`). If it differs from
+//! An expiry cannot be undone, so a node whose clock is ahead would lose keys for good. Each node
+//! therefore compares its wall clock with its peers' (see `transport::clock_probe`). If it differs from
 //! the latest time that a majority of all clocks have reached, the node uses that time instead. With
 //! three members, this is the median.
 
 use std::cell::Cell;
 use std::cmp::Reverse;
 
-use crate::state_machine::Moment;
+use evenkeel_runtime::clock;
 
 /// This node's wall clock is used unchanged while it is this close to the majority's time.
 const TOLERANCE_MS: i64 = 500;
@@ -16,9 +16,9 @@ const TOLERANCE_MS: i64 = 500;
 /// A peer's wall clock minus this node's monotonic clock, in milliseconds. It is a range because
 /// the peer read its clock at an unknown time during a round trip.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Offset {
-    pub(super) min_ms: i64,
-    pub(super) max_ms: i64,
+pub(crate) struct Offset {
+    pub(crate) min_ms: i64,
+    pub(crate) max_ms: i64,
 }
 
 /// The bounds that the peers' wall clocks put on this node's.
@@ -28,26 +28,41 @@ pub(crate) struct MajorityClock {
     upper: Cell<Option<Offset>>,
     /// The latest time that a majority without this node has reached.
     lower: Cell<Option<Offset>>,
+    is_checked: Cell<bool>,
 }
 
 impl MajorityClock {
-    /// Returns `now`, with the majority's time as its wall time if this node's clock is wrong.
-    pub(crate) fn correct(&self, now: Moment) -> Moment {
-        let monotonic_ms = (now.monotonic_us / 1000) as i64;
-        let own_ms = now.wall_ms as i64 - monotonic_ms;
+    /// Returns the time in Unix milliseconds.
+    #[inline]
+    pub(crate) fn now_ms(&self) -> u64 {
+        match (self.lower.get(), self.upper.get()) {
+            (None, None) => clock::wall_ms(),
+            _ => self.correct(clock::monotonic_us(), clock::wall_ms()),
+        }
+    }
+
+    /// Returns whether enough clocks have been read since the start to show that this one is ahead.
+    pub(crate) fn is_checked(&self) -> bool {
+        self.is_checked.get()
+    }
+
+    /// Returns `wall_ms`, or the majority's time at that moment if this node's clock is wrong.
+    pub(crate) fn correct(&self, monotonic_us: u64, wall_ms: u64) -> u64 {
+        let monotonic_ms = (monotonic_us / 1000) as i64;
+        let own_ms = wall_ms as i64 - monotonic_ms;
         let offset_ms = match (self.lower.get(), self.upper.get()) {
             (_, Some(upper)) if upper.max_ms + TOLERANCE_MS < own_ms => upper.min_ms,
             (Some(lower), _) if own_ms < lower.min_ms - TOLERANCE_MS => lower.min_ms,
-            _ => return now,
+            _ => return wall_ms,
         };
-        Moment { wall_ms: (monotonic_ms + offset_ms).max(0) as u64, ..now }
+        (monotonic_ms + offset_ms).max(0) as u64
     }
 
     /// Sets the bounds from recent readings of the peers' clocks.
     ///
     /// With too few readings the last upper bound stays: a node that reconnects may lead a shard
     /// before it has new ones.
-    pub(super) fn update(&self, member_count: usize, mut offsets: Vec<Offset>) {
+    pub(crate) fn update(&self, member_count: usize, mut offsets: Vec<Offset>) {
         offsets.sort_by_key(|offset| Reverse(offset.min_ms));
         let peers_in_majority = member_count / 2;
         self.lower.set(offsets.get(peers_in_majority).copied());
@@ -56,6 +71,7 @@ impl MajorityClock {
         } else if let Some(upper) = offsets.get(peers_in_majority - 1) {
             self.upper.set(Some(*upper));
         }
+        self.is_checked.set(peers_in_majority == 0 || self.upper.get().is_some());
     }
 }
 
@@ -75,8 +91,7 @@ mod tests {
     /// Returns the error that remains after correcting a local clock that is wrong by `own_ms`.
     fn error_ms(clock: &MajorityClock, own_ms: i64) -> i64 {
         let now_ms = NOW_MS + 7_000;
-        let now = Moment { monotonic_us: 7_000_000, wall_ms: (now_ms + own_ms) as u64 };
-        clock.correct(now).wall_ms as i64 - now_ms
+        clock.correct(7_000_000, (now_ms + own_ms) as u64) as i64 - now_ms
     }
 
     #[test]
