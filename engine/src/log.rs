@@ -131,7 +131,6 @@ enum Purpose {
 pub struct Engine {
     disk_io: DiskIo,
     superblock: Superblock,
-    previous_generation: u64,
     /// The high-water marks in the older and the newer on-disk copy of the superblock.
     high_water_marks: [HighWaterMark; 2],
     segments: Segments,
@@ -213,7 +212,6 @@ impl Engine {
             disk_io,
             high_water_marks: [superblock.high_water.unwrap_or_default(); 2],
             superblock,
-            previous_generation: 0,
             segments,
             keyring,
             log: WriteStream { write_buffer, group: None, durable, padded_until: (0, 0) },

@@ -53,8 +53,8 @@ const BLOCK_HEADER_SIZE: usize = TAG_AT + SEAL_TAG_SIZE;
 pub struct Stamp {
     pub cluster: u64,
     pub node: u64,
-    /// `Engine::generation` of the closed log. Opening the log raises it durably, so at most one
-    /// process can use the file, even if an earlier release runs in between.
+    /// `Engine::generation` of the closed log. It must equal `Engine::stop_generation`, so at most one
+    /// process serves the file's keys, even if an earlier release runs in between.
     pub generation: u64,
     /// A number that the file system gives to this file, and not to a copy of it.
     pub file_id: u64,

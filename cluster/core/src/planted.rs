@@ -187,6 +187,8 @@ planted_bugs! {
     SaveFileReused => "node/save-file-reused",
     /// Restored keys of a local keyspace are served before the node knows of a `FLUSHALL` that it has missed.
     MissedFlushIgnored => "node/missed-flush-ignored",
+    /// The disk tier serves its keys before the node knows whether it has missed a `FLUSHALL`.
+    DiskTierMissesFlush => "node/disk-tier-misses-flush",
     /// `SCAN`, `KEYS` and `DBSIZE` see only the keys of `cache` that are in memory.
     DiskTierNotListed => "node/disk-tier-not-listed",
 

@@ -26,7 +26,7 @@ pub use crate::diagnostics::counters::LeaseCounters;
 pub use crate::diagnostics::latency::LatencyHistogram;
 pub use crate::diagnostics::status::{
     KeySpillStatus, KeyspaceStatus, MemoryUsage, NodeMetrics, NodeStatus, PeerSummary, ScrubStatus,
-    SummarySource,
+    SummarySource, WarmStart,
 };
 pub use crate::pipeline::PipelineOrder;
 #[doc(hidden)]

@@ -34,7 +34,8 @@
 //!    252     4  high_offset
 //!    256     4  high_fresh         bit n: segment high_frontier + 1 + n is all zeros
 //!    260     4  provisional        first segment of an unfinished checkpoint to discard, or 0
-//!    264     …  zeros
+//!    264     8  stop_generation    generation of a clean stop after which nothing was served, or 0
+//!    272     …  zeros
 //! ```
 //!
 //! The file holds two copies of 4096 bytes, and each write replaces one. All fields are in a copy's
@@ -59,7 +60,8 @@ const CIPHER_AES_256_GCM: u8 = 1;
 const WRAP_OFFSET: usize = CIPHER_OFFSET + 8;
 const HIGH_WATER_OFFSET: usize = WRAP_OFFSET + 8 + 12 + KEY_SIZE + SEAL_TAG_SIZE;
 const PROVISIONAL_OFFSET: usize = HIGH_WATER_OFFSET + 16;
-const FIELDS_SIZE: usize = PROVISIONAL_OFFSET + 4;
+const STOP_GENERATION_OFFSET: usize = PROVISIONAL_OFFSET + 4;
+const FIELDS_SIZE: usize = STOP_GENERATION_OFFSET + 8;
 
 const _: () = assert!(WRAP_OFFSET == 176 && HIGH_WATER_OFFSET == 244);
 const _: () = assert!(FIELDS_SIZE <= super::SECTOR_SIZE);
@@ -82,6 +84,8 @@ pub(crate) struct Superblock {
     pub(crate) high_water: Option<HighWaterMark>,
     /// Present while this segment and the later ones hold only an unfinished checkpoint.
     pub(crate) provisional: Option<u32>,
+    /// See `Engine::stop_generation`. Earlier releases write 0.
+    pub(crate) stop_generation: u64,
 }
 
 /// An upper bound on what may have been written. Recovery need not read beyond it.
@@ -191,6 +195,7 @@ impl Superblock {
         put(copy, HIGH_WATER_OFFSET + 8, &high_water.offset.to_le_bytes());
         put(copy, HIGH_WATER_OFFSET + 12, &high_water.fresh.to_le_bytes());
         put(copy, PROVISIONAL_OFFSET, &self.provisional.unwrap_or(0).to_le_bytes());
+        put(copy, STOP_GENERATION_OFFSET, &self.stop_generation.to_le_bytes());
         let checksum = crc32fast::hash(&block[4..]);
         put(block.front(FIELDS_SIZE), 0, &checksum.to_le_bytes());
         block
@@ -256,6 +261,7 @@ impl Superblock {
                 fresh,
             }),
             provisional: Some(u32_at(copy, PROVISIONAL_OFFSET)).filter(|segment| *segment != 0),
+            stop_generation: u64_at(copy, STOP_GENERATION_OFFSET),
         })
     }
 }

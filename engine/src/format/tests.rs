@@ -89,6 +89,7 @@ fn superblock_encoding_matches_the_format_table() {
         wrap: None,
         high_water: None,
         provisional: None,
+        stop_generation: 0,
     };
     let copy = superblock.encode();
     let mut expected = b"EVENKEEL\x03\x00\x01\x04".to_vec();
@@ -179,6 +180,7 @@ fn the_superblock_stores_the_wrapped_key_and_the_high_water_mark() {
             fresh: 0x0808_0808,
         }),
         provisional: Some(0x0909_0909),
+        stop_generation: 0,
     };
     let mut copy = superblock.encode().to_vec();
     let mut expected = vec![1, 0, 0, 0, 0, 0, 0, 0];

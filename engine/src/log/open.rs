@@ -62,6 +62,7 @@ pub(super) async fn create(
         wrap,
         high_water: None,
         provisional: None,
+        stop_generation: 0,
     };
     write_superblock(&mut disk_io, &mut superblock).await?;
     write_superblock(&mut disk_io, &mut superblock).await?;
@@ -165,7 +166,10 @@ async fn start_writing(
     sizes: BTreeMap<u32, u64>,
     recovered: Recovered,
 ) -> Result<(Engine, Opened), EngineError> {
-    let previous_generation = superblock.generation;
+    // A log without records has never been in use.
+    if superblock.tail.is_some() {
+        superblock.stop_generation = if recovered.used == 0 { 0 } else { superblock.generation };
+    }
     let opened = Opened {
         identity: superblock.identity.clone(),
         incarnation: superblock.incarnation,
@@ -242,7 +246,7 @@ async fn start_writing(
     let cold = WriterInfo { cold: true, ..writer };
     let cold = WriteBuffer::new(cold, packer(), options.chunk_size, unallocated);
     let engine = Engine::new(disk_io, superblock, segments, keyring, write_buffer, cold);
-    Ok((Engine { replay_weight: recovered.weight, previous_generation, ..engine }, opened))
+    Ok((Engine { replay_weight: recovered.weight, ..engine }, opened))
 }
 
 /// Creates the first segment to write to, and the reserve. If there is no space for them, the

@@ -222,10 +222,11 @@ impl Engine {
         self.superblock.generation
     }
 
-    /// Returns the `generation` that the previous process left, or 0 in a new log.
+    /// Returns the `generation` of the last clean stop, or 0 if a process has called
+    /// `forget_stop` since. Earlier releases count as having called it.
     #[doc(hidden)]
-    pub fn previous_generation(&self) -> u64 {
-        self.previous_generation
+    pub fn stop_generation(&self) -> u64 {
+        self.superblock.stop_generation
     }
 
     /// Returns the current metrics.

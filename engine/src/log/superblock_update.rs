@@ -31,6 +31,7 @@ pub struct Checkpoint {
 pub(super) enum SuperblockUpdate {
     Watermark,
     HighWaterMark,
+    ForgetStop,
     Checkpoint(Vec<u32>),
     Close,
 }
@@ -72,6 +73,22 @@ impl Engine {
     /// need not verify them.
     pub fn renew_superblock(&mut self) {
         self.rewrite_superblock = true;
+    }
+
+    /// Begins to reset `stop_generation` in both copies, unless another update is in progress. Returns
+    /// whether the reset is durable; call it until then.
+    #[doc(hidden)]
+    pub fn forget_stop(&mut self) -> bool {
+        if self.superblock.stop_generation == 0 {
+            return !matches!(self.superblock_update, Some((SuperblockUpdate::ForgetStop, _)));
+        }
+        if self.superblock_update.is_none() && !self.failed {
+            self.superblock.stop_generation = 0;
+            self.superblock_update = Some((SuperblockUpdate::ForgetStop, COPIES));
+            self.write_super();
+            self.wake();
+        }
+        false
     }
 
     /// Commits a checkpoint. Once all records up to `upto` and `aside_upto` are durable, the start
@@ -150,7 +167,7 @@ impl Engine {
         }
         match superblock_update {
             SuperblockUpdate::Watermark => self.status.watermarks += 1,
-            SuperblockUpdate::HighWaterMark => (),
+            SuperblockUpdate::HighWaterMark | SuperblockUpdate::ForgetStop => (),
             SuperblockUpdate::Checkpoint(victims) => {
                 self.status.checkpoints += 1;
                 self.segments.release_reservation();

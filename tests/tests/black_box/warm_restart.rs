@@ -4,11 +4,12 @@ use std::fs;
 use std::net::TcpListener;
 use std::path::PathBuf;
 
-use crate::binary::{Process, TempDir, any_file_contains, incompressible, run, signal};
+use crate::binary::{Process, TempDir, any_file_contains, evenkeel, incompressible, run, signal};
 use crate::bulk_work::member;
-use crate::cluster::{Cluster, SMALL_CLUSTER, free_ports};
-use crate::resp::{Reply, Resp, check};
+use crate::cluster::{Cluster, SMALL_CLUSTER, free_ports, wait_until};
+use crate::resp::{Reply, Resp, check, words};
 use crate::serve::{serve, wait_until_serving};
+use crate::upgrade::restart;
 
 const KEY_COUNT: u64 = 200;
 /// Together, the values take several blocks of the file.
@@ -139,6 +140,7 @@ fn a_damaged_copied_or_used_file_gives_a_colder_start_and_one_warning() {
     file.set_len(file.metadata().unwrap().len() / 2).unwrap();
     node.start(&[]);
     node.assert_warning("the file ends early");
+    assert!(words(node.resp().ask("INFO evenkeel")).contains("warm_start_complete:0"));
     assert_eq!(node.count(HOT_COUNT), HOT_COUNT, "the keys that were read come first");
     assert!((HOT_COUNT + 1..KEY_COUNT).contains(&node.count(KEY_COUNT)));
 
@@ -190,4 +192,54 @@ fn saved_keys_are_encrypted_outlast_a_failed_start_and_obey_the_settings() {
     node.fill();
     node.stop("TERM");
     assert!(!node.file().exists());
+}
+
+#[test]
+#[ignore = "ci"]
+fn starts_that_end_while_they_load_keep_the_saved_keys_and_status_shows_the_load() {
+    const COUNT: i64 = 60_000;
+    let mut node = Node::new();
+    node.start(&[]);
+    let pairs = |first: i64| String::from_iter((first..first + 500).map(|it| format!(" k{it} v")));
+    node.resp().ask_all((0..COUNT).step_by(500).map(|first| format!("MSET{}", pairs(first))));
+    node.stop("TERM");
+
+    for name in ["TERM", "KILL", "TERM"] {
+        let mut process = serve(&node.temp, node.port, &[("EVENKEEL_CLUSTER_SHARDS", "1")]);
+        let is_loading = || {
+            let open = fs::read_dir(format!("/proc/{}/fd", process.id())).unwrap().flatten();
+            open.flat_map(|it| fs::read_link(it.path())).any(|it| it.ends_with("saved-keys"))
+        };
+        while !is_loading() && node.file().exists() {}
+        // A stopped process cannot finish its start before the signal. If it has, a kill is a crash.
+        signal(process.id(), "STOP");
+        signal(process.id(), if node.file().exists() { name } else { "TERM" });
+        signal(process.id(), "CONT");
+        process.wait().unwrap();
+    }
+
+    node.start(&[]);
+    assert_eq!(node.resp().ask("DBSIZE"), Reply::Integer(COUNT));
+    let status = run(&["status", "--address", &format!("127.0.0.1:{}", node.port)]);
+    let status = String::from_utf8_lossy(&status.out);
+    let row = status.lines().skip_while(|line| !line.starts_with("warm start")).nth(1);
+    let row = Vec::from_iter(row.expect("status has the table").split_whitespace().skip(1));
+    assert!(matches!(row[..], ["60000", "60000", _, "s", _, "s", "complete"]), "{status}");
+}
+
+#[test]
+#[ignore = "ci"]
+fn a_node_does_not_wait_to_hand_over_groups_that_have_no_other_voter() {
+    let temp = TempDir::new();
+    let cluster = Cluster::start_small(&temp.path, 3);
+    let create = "EVENKEEL KEYSPACE CREATE carts REPLICATION multi-master SHARDS 1";
+    check(&mut cluster.connect(1), create, "OK");
+    let client = &mut cluster.connect(2);
+    wait_until("the keyspace serves", || {
+        words(client.ask("SELECT carts")) == "OK" && words(client.ask("SET cart 1")) == "OK"
+    });
+
+    let _node = restart(&cluster, 2, evenkeel());
+    let log = fs::read_to_string(cluster.config_of(2).with_file_name("log")).unwrap();
+    assert!(log.contains("handed over all shards"), "{log}");
 }

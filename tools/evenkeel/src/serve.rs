@@ -58,6 +58,10 @@ mod tls;
 
 /// How long a stopping node waits for other nodes to take over the shards it leads.
 const DRAIN_MAX: Duration = Duration::from_secs(10);
+/// The longest drain, and the time for closing the log after it.
+const HANDOVER_MAX: Duration = Duration::from_secs(45);
+/// The time after the save for its last flush and for the exit.
+const EXIT_TIME_MAX: Duration = Duration::from_secs(15);
 /// How long a new node keeps its client ports closed until `shared` has its declared settings.
 const DECLARATION_WAIT_MAX: Duration = Duration::from_secs(10);
 /// How long a node with saved keys of local keyspaces keeps its client ports closed until it has a quorum.
@@ -133,6 +137,7 @@ async fn serve(config: &Config, reloader: Reloader, until_stdin_ends: bool) -> R
     let serve_until_stop = async {
         let stop = stop_requested.await;
         notify("STOPPING=1");
+        notify(&format!("EXTEND_TIMEOUT_USEC={}", stop_time_max(config).as_micros()));
         if stop == Stop::TransferLeadership {
             wait_for_balancers(node, config.node.shutdown_delay_ms, until_stdin_ends).await;
         }
@@ -150,6 +155,13 @@ async fn serve(config: &Config, reloader: Reloader, until_stdin_ends: bool) -> R
     // Returning would block on the disk. As after a crash, all acknowledged writes are durable.
     logging::flush();
     std::process::exit(0)
+}
+
+/// Returns how long a node may take to stop.
+pub(crate) fn stop_time_max(config: &Config) -> Duration {
+    let delay = Duration::from_millis(config.node.shutdown_delay_ms);
+    let timeout = Duration::from_millis(config.node.shutdown_timeout_ms);
+    delay + timeout.max(HANDOVER_MAX) + EXIT_TIME_MAX
 }
 
 /// How a node shuts down.
@@ -196,9 +208,15 @@ async fn start(
     let gateway_config = gateway_config(config);
     let mut security = listeners::security_options(config)?;
     security.tls = certificates.listeners();
-    let starting = start_node(config, encryption, certificates);
-    // No request was served yet, so there is nothing to transfer or flush.
-    let Either::Right(node) = either(stop_requested.as_mut(), starting).await else {
+    let save_file = SavedKeys::of(&config.node.dir);
+    let mut starting = Box::pin(start_node(config, encryption, certificates, save_file.clone()));
+    let Either::Right(node) = either(stop_requested.as_mut(), starting.as_mut()).await else {
+        // No request was served yet, and the next start can use a save file that is still there.
+        if save_file.is_removed()
+            && let Either::Right(node) = either(process::terminated(), starting).await
+        {
+            either(process::terminated(), node?.stop()).await;
+        }
         return Ok(None);
     };
     let node = node?;
@@ -230,6 +248,7 @@ async fn start_node(
     config: &Config,
     encryption: Option<Encryption>,
     certificates: &Certificates,
+    save_file: SavedKeys,
 ) -> Result<Rc<Node>, Failure> {
     let disk = open_disk_with(&config.node.dir, config.storage.io.into())
         .map_err(|error| disk_failure(config, &error))?;
@@ -242,7 +261,7 @@ async fn start_node(
     options.cache_policy = Some(config.keyspaces.cache.eviction.policy());
     options.memory_pool_bytes = config.memory_pool_bytes();
     options.warm_restart = Some(WarmRestartOptions {
-        file: Box::new(SavedKeys::of(&config.node.dir)),
+        file: Box::new(save_file),
         is_enabled: config.node.warm_restart,
         shutdown_timeout: Duration::from_millis(config.node.shutdown_timeout_ms),
     });

@@ -28,6 +28,7 @@ use crate::{listing, memory};
 mod colocation;
 mod conditions;
 mod disk_caches;
+mod warm_starts;
 
 /// A list of nodes names at most this many.
 const NAMED_COUNT_MAX: usize = 7;
@@ -92,6 +93,9 @@ struct NodeDetails {
     disk_backend: String,
     conditions: Vec<Condition>,
     keyspaces: Vec<KeyspaceUsage>,
+    /// `None` if the node has started without a save file.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    warm_start: Option<warm_starts::WarmStart>,
 }
 
 /// What one node holds of a keyspace.
@@ -293,6 +297,7 @@ fn details(info: &Info) -> NodeDetails {
         disk_backend: info.word("disk_backend"),
         conditions: info.conditions(),
         keyspaces: info.keyspaces(),
+        warm_start: warm_starts::WarmStart::of(info),
     }
 }
 
@@ -390,6 +395,7 @@ fn format_overview(status: &ClusterStatus) -> String {
     conditions::write(&mut text, nodes);
     write_keyspaces(&mut text, status);
     disk_caches::write(&mut text, status);
+    warm_starts::write(&mut text, nodes);
     text.extend(status.rebalancer.as_ref().map(Rebalancer::describe));
     colocation::write(&mut text, &status.colocations);
     text

@@ -24,6 +24,7 @@ use crate::config::{self, ByteSize, Config, ConfigError, Environment, Mode, Over
 use crate::connection::Connection;
 use crate::failure::{Exit, Failure};
 use crate::output::{print_notice, write_out};
+use crate::serve::stop_time_max;
 
 mod child;
 mod cluster_dir;
@@ -39,10 +40,10 @@ const CONFIG_HEADER: &str =
     "# Overwritten by `evenkeel up` at every start. Use `evenkeel up --set` instead of editing.\n";
 
 const READY_POLL_INTERVAL: Duration = Duration::from_millis(50);
-const READY_US_MAX: u64 = 60_000_000;
+/// A start may take this much longer than a stop, because it loads what that has saved.
+const READY_MARGIN: Duration = Duration::from_secs(5);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 const WATCH_INTERVAL: Duration = Duration::from_millis(100);
-const STOP_US_MAX: u64 = 55_000_000;
 /// The lowest default of `node.memory_max`.
 const MEMORY_MIB_MIN: u64 = 256;
 
@@ -73,8 +74,9 @@ async fn up(arguments: &UpArguments) -> Result<(), Failure> {
 
     let work = serve(&plans, &cluster_dir, &mut nodes, hangups);
     let outcome = either(process::terminated(), work).await;
+    let stop_time = stop_time_max(&plans[0].config);
     // A second signal kills the nodes immediately.
-    if let Either::Left(()) = either(process::terminated(), stop(&mut nodes)).await {
+    if let Either::Left(()) = either(process::terminated(), stop(&mut nodes, stop_time)).await {
         nodes.iter_mut().for_each(NodeProcess::kill);
     }
     match outcome {
@@ -315,7 +317,8 @@ enum Readiness {
 
 async fn until_ready(plans: &[NodePlan], nodes: &mut [NodeProcess]) -> Result<Readiness, Failure> {
     let mut readiness = Readiness::Checked;
-    let deadline = clock::monotonic_us() + READY_US_MAX;
+    let time_max = stop_time_max(&plans[0].config) + READY_MARGIN;
+    let deadline = clock::monotonic_us() + time_max.as_micros() as u64;
     let mut waiting: Vec<&NodePlan> = plans.iter().collect();
     loop {
         for node in nodes.iter_mut() {
@@ -351,7 +354,7 @@ async fn until_ready(plans: &[NodePlan], nodes: &mut [NodeProcess]) -> Result<Re
         let Some(failure) = reason else { return Ok(readiness) };
         waiting = still_waiting;
         if deadline <= clock::monotonic_us() {
-            let message = format!("the cluster is not ready after {} s", READY_US_MAX / 1_000_000);
+            let message = format!("the cluster is not ready after {} s", time_max.as_secs());
             let reason = std::io::Error::other(failure.to_string());
             return Err(Failure::new(Exit::Unavailable, message).because(&reason));
         }
@@ -378,9 +381,9 @@ async fn probe(plan: &NodePlan) -> Result<(), Failure> {
     Ok(())
 }
 
-async fn stop(nodes: &mut [NodeProcess]) {
+async fn stop(nodes: &mut [NodeProcess], time_max: Duration) {
     nodes.iter_mut().for_each(NodeProcess::request_stop);
-    let deadline = clock::monotonic_us() + STOP_US_MAX;
+    let deadline = clock::monotonic_us() + time_max.as_micros() as u64;
     loop {
         for node in nodes.iter_mut() {
             if let Some(status) = node.poll_exit()

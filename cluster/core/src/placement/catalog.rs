@@ -131,6 +131,9 @@ pub const VERSION_INHERITED_EVICTION: u32 = 6;
 /// The first cluster version whose nodes relay whole connections around a broken link.
 #[doc(hidden)]
 pub const VERSION_RELAYS: u32 = 6;
+/// The first cluster version whose save files record how long the stop took.
+#[doc(hidden)]
+pub const VERSION_SAVE_TRAILER: u32 = 6;
 /// The highest cluster version that this release supports.
 pub const VERSION_SUPPORTED: u32 = 6;
 

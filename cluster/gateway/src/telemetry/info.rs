@@ -42,6 +42,9 @@ pub(crate) struct InfoData<'a> {
     pub(crate) leases: evenkeel_node::api::LeaseCounters,
     pub(crate) transactions: TransactionStatus,
     pub(crate) time_ahead_ms: u64,
+    pub(crate) log_capacity_bytes: Option<u64>,
+    pub(crate) log_cached_bytes: u64,
+    pub(crate) warm_start: Option<evenkeel_node::api::WarmStart>,
     pub(crate) run: &'a RunInfo,
     pub(crate) metrics: &'a Metrics,
     /// The name of each entry in `metrics.commands`.

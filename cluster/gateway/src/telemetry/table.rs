@@ -41,6 +41,7 @@ pub(crate) static SECTIONS: &[Section] = &[
             storage::CACHE_DISK,
             cluster::KEYSPACES,
             cluster::GATEWAY,
+            storage::WARM_START,
             cluster::RELAYS,
         ],
     ),

@@ -67,6 +67,8 @@ pub(super) struct DiskTier {
     stage: RefCell<Stage>,
     /// Whether `stage` is other than `Absent`. Kept separately because every command checks it.
     is_enabled: Cell<bool>,
+    /// The tier stays in `Stage::Loading`, because the node may have missed a `FLUSHALL`.
+    is_withheld: Cell<bool>,
     /// The tier is loaded, and knows which of its keys are in memory too.
     is_listable: Cell<bool>,
     /// A key was evicted from memory since the tier was last seen to keep up.
@@ -226,9 +228,19 @@ impl DiskTier {
         self.is_enabled.set(true);
     }
 
+    /// Records that no key of the previous process counts, if the tier is still loading.
+    fn mark_all_dirty(&self) {
+        if let Stage::Loading(dirty) = &mut *self.stage.borrow_mut() {
+            *dirty = DirtyKeys { is_cleared: true, ..DirtyKeys::default() };
+        }
+    }
+
     /// Invalidates the keys that changed during loading and enters the `Ready` stage. No other
     /// process can reuse the tier yet, so there is no need to wait for tombstones.
     async fn finish_loading(&self, mut flash: Flash) {
+        while self.is_withheld.get() {
+            runtime::sleep(10 * POLL_INTERVAL).await;
+        }
         while let Some(filter) = self.take_dirty_filter() {
             for part in 0..PART_COUNT {
                 flash.invalidate_matching(part, &filter);
@@ -323,6 +335,14 @@ impl DiskTier {
 
     /// Writes and flushes all buffered data.
     async fn close(&self) {
+        // A tier that is still loading is invalid for the next process.
+        let loaded = async {
+            while matches!(*self.stage.borrow(), Stage::Loading(_)) {
+                runtime::sleep(POLL_INTERVAL).await;
+            }
+        };
+        let _or_lost = runtime::timeout(CLOSE_TIMEOUT, loaded).await;
+
         self.is_enabled.set(false);
         if let Stage::Ready(flash) = self.stage.take() {
             let mut closing = Box::pin(flash.close());

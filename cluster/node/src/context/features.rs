@@ -2,8 +2,8 @@
 
 use evenkeel_core::placement::catalog::{
     VERSION_BULK_WORK, VERSION_COMPACT, VERSION_FOLDS, VERSION_INHERITED_EVICTION,
-    VERSION_LARGE_VALUES, VERSION_ONE_FAILURE, VERSION_RUNS, VERSION_SETTINGS,
-    VERSION_WARM_RESTARTS,
+    VERSION_LARGE_VALUES, VERSION_ONE_FAILURE, VERSION_RUNS, VERSION_SAVE_TRAILER,
+    VERSION_SETTINGS, VERSION_WARM_RESTARTS,
 };
 
 /// A feature that needs a cluster version.
@@ -45,6 +45,8 @@ pub(crate) enum Feature {
     ResentBatches,
     /// Pipelined commands that would wait for each other share a transaction.
     Runs,
+    /// The save file records how long the stop took.
+    SaveTrailer,
     /// A request has the text of a script once, however often it calls the script.
     SharedScriptTexts,
     /// A table of subscriptions is sent in parts.
@@ -82,6 +84,7 @@ impl Feature {
             Feature::InheritedEviction => VERSION_INHERITED_EVICTION,
             Feature::LargeValues => VERSION_LARGE_VALUES,
             Feature::Runs => VERSION_RUNS,
+            Feature::SaveTrailer => VERSION_SAVE_TRAILER,
             Feature::WarmRestarts => VERSION_WARM_RESTARTS,
         }
     }

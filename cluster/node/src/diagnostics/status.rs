@@ -124,6 +124,22 @@ pub struct NodeMetrics {
     pub read_latency: LatencyHistogram,
 }
 
+/// What became of the save file that a node has found at its start.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct WarmStart {
+    /// The save was complete, and the whole file was read.
+    pub is_complete: bool,
+    /// The keys that the previous process had to save, if the file tells.
+    pub keys_at_stop: Option<u64>,
+    /// The keys that are in memory again.
+    pub loaded_keys: u64,
+    /// The time from the beginning of the stop until the end of the save, if the file tells.
+    pub save_ms: Option<u64>,
+    /// The time that loading took.
+    pub load_ms: u64,
+}
+
 /// Returns the text that a node sends its peers as a summary of its load, if there is one.
 pub type SummarySource = Box<dyn Fn() -> Option<String>>;
 

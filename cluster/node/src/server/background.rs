@@ -24,12 +24,11 @@ const BATCH_PAUSE: Duration = Duration::from_millis(2);
 const BATCH_COUNT_MAX: usize = 16;
 
 impl Node {
-    /// Spawns all background tasks. `to_repair` lists the corrupt ranges that log repair must
+    /// Spawns all background tasks but that of the engine. `to_repair` lists the corrupt ranges that log repair must
     /// cover.
     pub(super) fn spawn_background_tasks(self: &Rc<Node>, to_repair: Vec<DamagedRange>) {
         self.peers.start();
         self.peers.start_resolvers(self.context.config());
-        drop(runtime::spawn(Rc::clone(&self.groups).run_engine()));
         drop(runtime::spawn(Rc::clone(&self.groups).run_ticks()));
         self.primary_replica.start_tasks();
         self.memory_pool.start_task();

@@ -25,7 +25,7 @@ use crate::pubsub::{Broker, ChangeFeed};
 use crate::rebalancer::{Rebalancer, RebalancerReports};
 use crate::recovery::{Loader, LogRepair};
 use crate::replication::{
-    Expiry, FollowerReads, Groups, Leader, PaxosKeyspaces, Sweeper, ValueFetcher,
+    Expiry, FollowerReads, Group, Groups, Leader, PaxosKeyspaces, Sweeper, ValueFetcher,
 };
 use crate::router::{ForwardServer, GroupClient, ReplySizes, Router};
 use crate::snapshot::{Backups, CatchUp, SnapshotReceiver, SnapshotSender};
@@ -167,11 +167,11 @@ impl Node {
             let led: Vec<u32> = self
                 .groups
                 .iter()
-                .filter(|group| group.is_leader())
+                .filter(|group| group.is_leader() && self.has_other_voter(group))
                 .map(|group| group.number())
                 .collect();
             if led.is_empty() && !self.primary_replica.host.is_needed() {
-                return;
+                return tracing::info!("handed over all shards that another node can take");
             }
             for group in led {
                 self.groups.step(group, Input::Transfer(None));
@@ -181,6 +181,11 @@ impl Node {
         if self.primary_replica.host.is_needed() {
             tracing::warn!("stopping before all cache shards were handed over; keys may be lost");
         }
+    }
+
+    /// Returns whether another node could lead a group. That of a multi-master keyspace has no other.
+    fn has_other_voter(&self, group: &Group) -> bool {
+        group.core().configuration().voters.iter().any(|voter| !self.context.is_self(*voter))
     }
 
     /// Returns once commands in local keyspaces would find the keys that the node has loaded. That

@@ -16,7 +16,7 @@ use evenkeel_runtime::net::TcpListener;
 
 use crate::api::{KEYSPACE_CACHE, KEYSPACE_DEFAULT, WhenFull};
 use crate::cluster::{Bootstrap, bootstrap_node};
-use crate::config::{CacheDisk, NodeConfig, StartOptions};
+use crate::config::{CacheDisk, NodeConfig, StartOptions, WarmRestartOptions};
 use crate::context::{PLACEMENT_GROUP, Shards};
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::diagnostics::observe::{Fact, observe};
@@ -149,12 +149,9 @@ impl Node {
                 node.compactor.reclaim_before_start().await;
             }
         }
-        if let Some(cache_disk) = options.cache_disk {
-            node.cache.open_disk_tier(cache_disk).await.map_err(NodeError::CacheDisk)?;
-        }
-        if let Some(warm_restart) = options.warm_restart {
-            node.warm_restart.load(warm_restart).await;
-        }
+        node.restore_caches(options.cache_disk, options.warm_restart).await?;
+        drop(runtime::spawn(Rc::clone(&node.groups).run_engine()));
+        node.warm_restart.invalidate_file().await;
         node.memory_pool.tick();
         listener_state.set_phase(Phase::Running(Rc::clone(&node)));
         node.start_tasks(damaged).await;
@@ -162,6 +159,22 @@ impl Node {
             node.rebalancer.start_tasks();
         }
         Ok(node)
+    }
+
+    /// Opens the disk tier of `cache`, and loads the save file.
+    async fn restore_caches(
+        &self,
+        cache_disk: Option<CacheDisk>,
+        warm_restart: Option<WarmRestartOptions>,
+    ) -> Result<(), NodeError> {
+        if let Some(cache_disk) = cache_disk {
+            self.cache.open_disk_tier(cache_disk).await.map_err(NodeError::CacheDisk)?;
+            self.warm_restart.withhold_disk_tier(&self.cache);
+        }
+        if let Some(options) = warm_restart {
+            self.warm_restart.load(options).await;
+        }
+        Ok(())
     }
 
     /// Spawns the background tasks, which repair the corrupt ranges unless their loss is accepted.

@@ -214,6 +214,24 @@ impl Node {
         self.peers.relayed_count()
     }
 
+    /// Returns `None` if the node has started without a save file.
+    #[doc(hidden)]
+    pub fn warm_start(&self) -> Option<crate::api::WarmStart> {
+        self.warm_restart.start()
+    }
+
+    /// Returns the size to which the limit and the device let the log grow, if that is known.
+    #[doc(hidden)]
+    pub fn log_capacity_bytes(&self) -> Option<u64> {
+        self.storage.engine().capacity()
+    }
+
+    /// Returns the live bytes of the caches on disk.
+    #[doc(hidden)]
+    pub fn log_cached_bytes(&self) -> u64 {
+        self.storage.cached_bytes()
+    }
+
     /// Sets the source of the summary that this node sends its peers.
     pub fn set_summary_source(&self, source: SummarySource) {
         self.summaries.set_source(source);

@@ -14,7 +14,7 @@ use evenkeel_runtime as runtime;
 use evenkeel_wire::peer::primary_replica::{Entries, Entry, TableChange};
 use prost::Message as _;
 
-use super::manifest::Manifest;
+use super::manifest::{Manifest, TRAILER_KIND, Trailer};
 use crate::cache::LocalCache;
 use crate::config::SaveFile;
 use crate::memory_pool::MemoryPool;
@@ -35,6 +35,7 @@ pub(super) struct Loader {
     /// Keys that have expired by this time are skipped.
     now_ms: u64,
     key_count: u64,
+    trailer: Option<Trailer>,
 }
 
 /// Opens the file and reads its manifest. Returns `None` if there is no file.
@@ -51,7 +52,7 @@ pub(super) fn open(
 
 impl Loader {
     pub(super) fn new(caches: Vec<(KeyspaceId, Rc<LocalCache>)>, now_ms: u64) -> Loader {
-        Loader { caches, skipped_table: None, now_ms, key_count: 0 }
+        Loader { caches, skipped_table: None, now_ms, key_count: 0, trailer: None }
     }
 
     /// Loads the blocks after the manifest. After an error, the keys before it are loaded.
@@ -68,16 +69,20 @@ impl Loader {
         Ok(())
     }
 
-    /// Frees a table whose root is missing. Returns the number of loaded keys.
-    pub(super) fn finish(self) -> u64 {
+    /// Frees a table whose root is missing. Returns the number of loaded keys, and the trailer.
+    pub(super) fn finish(self) -> (u64, Option<Trailer>) {
         for (_, cache) in &self.caches {
             let store = &mut *cache.store_mut();
             Vec::from_iter(store.open_tables()).into_iter().for_each(|id| store.remove_table(id));
         }
-        self.key_count
+        (self.key_count, self.trailer)
     }
 
     fn load_block(&mut self, block: &[u8]) -> Result<(), SaveFileError> {
+        if let [TRAILER_KIND, trailer @ ..] = block {
+            self.trailer = Some(Trailer::decode(trailer).map_err(|_| SaveFileError::Corrupt)?);
+            return Ok(());
+        }
         let [was_read @ (0 | 1), entries @ ..] = block else { return Err(SaveFileError::Corrupt) };
         let entries: Result<Vec<(u16, Entry<'_>)>, _> = Entries::new(entries).collect();
         for batch in entries.map_err(|_| SaveFileError::Corrupt)?.chunks(PREFETCH_COUNT) {

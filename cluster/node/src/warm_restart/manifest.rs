@@ -1,4 +1,4 @@
-//! The first block of the save file: what the node knew of the cluster when it stopped.
+//! The first and the last block of the save file: what the node knew when it stopped, and how long it took.
 
 use evenkeel_core::consensus::ReplicaId;
 use evenkeel_core::placement::PlacementMap;
@@ -23,6 +23,19 @@ pub(super) struct Manifest {
     /// Never 0, so the encoding is never empty.
     #[prost(uint64, tag = "6")]
     map_epoch: u64,
+    /// The number of keys to save, including expired ones. Release 0.4.0 does not write it.
+    #[prost(uint64, optional, tag = "7")]
+    pub(super) key_count: Option<u64>,
+}
+
+/// The first byte of the block that has the `Trailer`.
+pub(super) const TRAILER_KIND: u8 = 2;
+
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub(super) struct Trailer {
+    /// How much of `node.shutdown_timeout_ms` the stop has used.
+    #[prost(uint64, tag = "1")]
+    pub(super) elapsed_ms: u64,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -40,7 +53,7 @@ struct ShardCopy {
 }
 
 impl Manifest {
-    pub(super) fn new(map: &PlacementMap, saved: &SavedCopies) -> Manifest {
+    pub(super) fn new(map: &PlacementMap, saved: &SavedCopies, key_count: u64) -> Manifest {
         let copies = saved.copies.iter().map(|(id, (primary, epoch))| ShardCopy {
             keyspace: id.keyspace.0.into(),
             shard: id.shard.into(),
@@ -55,6 +68,7 @@ impl Manifest {
             copies: copies.collect(),
             is_partial: saved.is_partial,
             map_epoch: map.epoch(),
+            key_count: Some(key_count),
         }
     }
 

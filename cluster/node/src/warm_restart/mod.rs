@@ -2,19 +2,21 @@
 //!
 //! The first block of the save file is a `Manifest`. Each further block has one byte, which is 1 if
 //! its keys have been read, and then replication entries. `cache` has the keyspace id 0.
+//! From cluster version 6 on, the last block has the byte 2 and a `Trailer`.
 //!
 //! **Invariant.** No client sees a saved value that was replaced while the node was down:
 //!
-//! - Only the next process can use the file; see `Stamp`.
+//! - Only the next process that serves can use the file; see `Stamp`.
 //! - A primary-replica shard is served only if the confirmed map counts the copy; see the core.
 //! - Only `FLUSHALL` can change a local keyspace meanwhile. Its keys are *unconfirmed* until the map
-//!   shows that there was none, and a command that arrives earlier discards them.
+//!   shows that there was none, and a command that arrives earlier discards them. The disk tier of
+//!   `cache` serves no key until then, also after a crash.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 
-use evenkeel_core::placement::catalog::KeyspaceId;
+use evenkeel_core::placement::catalog::{KeyspaceId, VERSION_KEYSPACES};
 use evenkeel_core::planted::PlantedBug;
 use evenkeel_core::primary_replica::SavedCopies;
 use evenkeel_engine::save_file::Stamp;
@@ -24,6 +26,7 @@ use evenkeel_runtime::clock::monotonic_us;
 use self::load::Loader;
 use self::manifest::Manifest;
 use self::save::Source;
+use crate::api::WarmStart;
 use crate::cache::{LocalCache, MemoryKeyspaces};
 use crate::config::{SaveFile, WarmRestartOptions};
 use crate::context::{Feature, NodeContext};
@@ -41,6 +44,8 @@ const CACHE_ID: KeyspaceId = KeyspaceId(0);
 
 /// How often the unconfirmed keys look for the confirmed map.
 const CONFIRMATION_INTERVAL: Duration = Duration::from_millis(5);
+/// How often a starting node looks whether the save file is durably invalid.
+const INVALIDATION_INTERVAL: Duration = Duration::from_millis(1);
 
 #[derive(evenkeel_derive::Tables)]
 pub(crate) struct WarmRestart {
@@ -55,7 +60,8 @@ pub(crate) struct WarmRestart {
     is_enabled: Cell<bool>,
     /// `cache` is on disk anyway, so it is saved whatever the setting and the cluster version.
     has_disk_tier: Cell<bool>,
-    has_loaded_keys: Cell<bool>,
+    /// `None` if the node has found no save file.
+    start: Cell<Option<WarmStart>>,
     stop_begun_us: Cell<Option<u64>>,
 }
 
@@ -78,7 +84,7 @@ impl WarmRestart {
             options: RefCell::default(),
             is_enabled: Cell::default(),
             has_disk_tier: Cell::default(),
-            has_loaded_keys: Cell::default(),
+            start: Cell::default(),
             stop_begun_us: Cell::default(),
         })
     }
@@ -98,6 +104,37 @@ impl WarmRestart {
         self.options.replace(Some(options));
     }
 
+    /// Makes the save file durably invalid. Must precede the first peer or client, and needs the
+    /// engine's task.
+    pub(crate) async fn invalidate_file(&self) {
+        while !self.storage.engine_mut().forget_stop() {
+            runtime::sleep(INVALIDATION_INTERVAL).await;
+        }
+    }
+
+    /// Keeps the disk tier of `cache` from serving until the map shows whether it was flushed.
+    pub(crate) fn withhold_disk_tier(self: &Rc<Self>, cache: &Rc<LocalCache>) {
+        let map = self.placement.map();
+        let may_miss_flush = 1 < map.nodes().len() && VERSION_KEYSPACES <= map.catalog().version();
+        if !may_miss_flush || PlantedBug::DiskTierMissesFlush.is_planted() {
+            return;
+        }
+
+        cache.withhold_disk_tier();
+        let flush_count = map.catalog().flush_count();
+        let this = Rc::clone(self);
+        let cache = Rc::clone(cache);
+        drop(runtime::spawn(async move {
+            // A stopping node serves no key, and the next process withholds the tier again.
+            this.wait_for_confirmed_map().await;
+            cache.release_disk_tier(this.placement.map().catalog().flush_count() != flush_count);
+        }));
+    }
+
+    pub(crate) fn start(&self) -> Option<WarmStart> {
+        self.start.get()
+    }
+
     /// Returns once no restored key waits for the confirmed map.
     pub(crate) async fn wait_for_confirmation(&self) {
         while self.stores.all().iter().any(|(_, cache)| cache.is_unconfirmed()) {
@@ -108,7 +145,7 @@ impl WarmRestart {
     /// Returns whether expired keys must stay in memory, because they were loaded and this node's clock
     /// may be ahead.
     pub(crate) fn defers_expiry(&self) -> bool {
-        self.has_loaded_keys.get() && !self.is_clock_trusted()
+        self.start.get().is_some_and(|start| start.loaded_keys != 0) && !self.is_clock_trusted()
     }
 
     /// Starts the shutdown timeout, unless it has started. Returns whether the node will save its shards.
@@ -131,11 +168,20 @@ impl WarmRestart {
         }
         let started_us = monotonic_us();
         let timeout_us = options.shutdown_timeout.as_micros() as u64;
-        let deadline_us = self.stop_begun_us.get().unwrap_or(started_us) + timeout_us;
+        let stop_begun_us = self.stop_begun_us.get().unwrap_or(started_us);
+        let deadline_us = stop_begun_us + timeout_us;
+        let stop_begun_us = self.context.supports(Feature::SaveTrailer).then_some(stop_begun_us);
         let stamp = self.stamp(self.storage.engine().generation());
         let (engine, mut keys) = (&self.context.config().engine, 0);
         let now_ms = self.trusted_time_ms();
-        let target = save::Target { file: &*options.file, stamp, engine, deadline_us, now_ms };
+        let target = save::Target {
+            file: &*options.file,
+            stamp,
+            engine,
+            deadline_us,
+            now_ms,
+            stop_begun_us,
+        };
         let result = save::write(target, &manifest, &sources, &mut keys).await;
         let ms = (monotonic_us() - started_us) / 1_000;
         match result {
@@ -175,20 +221,20 @@ impl WarmRestart {
 
     async fn load_file(self: &Rc<Self>, file: &dyn SaveFile) {
         let started_us = monotonic_us();
-        let stamp = self.stamp(self.storage.engine().previous_generation());
+        let stamp = self.stamp(self.storage.engine().stop_generation());
         let encryption = self.context.config().engine.encryption.as_ref();
         let (mut reader, manifest) = match load::open(file, stamp, encryption) {
             Ok(Some(opened)) => opened,
             Ok(None) => return,
             Err(error) => {
+                self.start.set(Some(WarmStart::default()));
                 return tracing::warn!(%error, "ignoring the save file; its keys are not loaded");
             }
         };
         let caches = self.caches_for(&manifest);
         let mut loader = Loader::new(caches.clone(), self.trusted_time_ms());
         let result = loader.load_blocks(&mut reader, &self.memory_pool).await;
-        let keys = loader.finish();
-        self.has_loaded_keys.set(keys != 0);
+        let (keys, trailer) = loader.finish();
         let mut copies = manifest.saved_copies();
         copies.copies.retain(|shard, _| caches.iter().any(|(id, _)| *id == shard.keyspace));
         copies.is_partial |= result.is_err() || copies.copies.len() < manifest.copy_count();
@@ -197,6 +243,13 @@ impl WarmRestart {
         }
         self.await_confirmed_map(&manifest, caches);
         let ms = (monotonic_us() - started_us) / 1_000;
+        self.start.set(Some(WarmStart {
+            is_complete: result.is_ok(),
+            keys_at_stop: manifest.key_count,
+            loaded_keys: keys,
+            save_ms: trailer.map(|trailer| trailer.elapsed_ms),
+            load_ms: ms,
+        }));
         match result {
             Ok(()) => tracing::info!(keys, ms, "loaded the saved in-memory keyspaces"),
             Err(error) => {
@@ -230,11 +283,8 @@ impl WarmRestart {
         caches.iter().for_each(|(_, cache)| cache.set_unconfirmed(true));
         let (this, flush_count) = (Rc::clone(self), manifest.flush_count);
         drop(runtime::spawn(async move {
-            while !this.primary_replica.host.has_confirmed_map() {
-                if this.context.is_closing() {
-                    return;
-                }
-                runtime::sleep(CONFIRMATION_INTERVAL).await;
+            if !this.wait_for_confirmed_map().await {
+                return;
             }
             let is_flushed = this.placement.map().catalog().flush_count() != flush_count;
             for (_, cache) in caches {
@@ -244,6 +294,17 @@ impl WarmRestart {
                 cache.set_unconfirmed(false);
             }
         }));
+    }
+
+    /// Returns `false` if the node stops first.
+    async fn wait_for_confirmed_map(&self) -> bool {
+        while !self.primary_replica.host.has_confirmed_map() {
+            if self.context.is_closing() {
+                return false;
+            }
+            runtime::sleep(CONFIRMATION_INTERVAL).await;
+        }
+        true
     }
 
     /// Takes the stores that have keys, all in one instant, so that no transaction is saved in part.
@@ -260,7 +321,8 @@ impl WarmRestart {
             };
             sources.extend(source.has_keys().then_some(source));
         }
-        (Manifest::new(&map, &copies), sources)
+        let key_count = sources.iter().map(Source::key_count).sum();
+        (Manifest::new(&map, &copies, key_count), sources)
     }
 
     /// Returns the stamp of a file, without its id.

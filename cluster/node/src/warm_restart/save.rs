@@ -13,7 +13,7 @@ use evenkeel_runtime::{self as runtime, clock};
 use evenkeel_wire::peer::primary_replica::{Entry, TableChange};
 use prost::Message as _;
 
-use super::manifest::Manifest;
+use super::manifest::{Manifest, TRAILER_KIND, Trailer};
 use crate::config::SaveFile;
 use crate::state_machine::is_expired;
 
@@ -43,6 +43,8 @@ pub(super) struct Target<'a> {
     pub(super) deadline_us: u64,
     /// Keys that have expired by this time are left out.
     pub(super) now_ms: u64,
+    /// `None` if the file gets no trailer.
+    pub(super) stop_begun_us: Option<u64>,
 }
 
 /// Collects entries into blocks.
@@ -80,6 +82,11 @@ impl Source {
         self.has_keys_as(Role::Owner) || self.has_keys_as(Role::Replica)
     }
 
+    pub(super) fn key_count(&self) -> u64 {
+        let saved = (0..).zip(&self.roles).filter(|(_, role)| role.is_some());
+        saved.map(|(slot, _)| self.store.len_in(slot) as u64).sum()
+    }
+
     fn has_keys_as(&self, role: Role) -> bool {
         (0..).zip(&self.roles).any(|(slot, it)| *it == Some(role) && self.store.len_in(slot) != 0)
     }
@@ -87,7 +94,7 @@ impl Source {
 
 /// Writes the file, and counts its keys in `saved_count`. After an error, the file has those keys.
 pub(super) async fn write(
-    Target { file, stamp, engine, deadline_us, now_ms }: Target<'_>,
+    Target { file, stamp, engine, deadline_us, now_ms, stop_begun_us }: Target<'_>,
     manifest: &Manifest,
     sources: &[Source],
     saved_count: &mut u64,
@@ -99,8 +106,14 @@ pub(super) async fn write(
     let mut blocks =
         Blocks { writer, block: BytesMut::new(), key_count: 0, saved_count, deadline_us, now_ms };
     let written = blocks.add_all(sources).await;
-    let finished = blocks.writer.finish(written.is_ok());
-    written.and(finished)
+
+    let is_writable = written.as_ref().err().is_none_or(|it| it.kind() == io::ErrorKind::TimedOut);
+    let ended = match stop_begun_us.filter(|_| is_writable) {
+        Some(begun_us) => blocks.add_trailer(begun_us),
+        None => Ok(()),
+    };
+    let finished = blocks.writer.finish(written.is_ok() && ended.is_ok());
+    written.and(ended).and(finished)
 }
 
 impl Blocks<'_> {
@@ -153,6 +166,11 @@ impl Blocks<'_> {
     fn add(&mut self, keyspace: KeyspaceId, entry: &Entry<'_>) -> io::Result<()> {
         entry.encode(keyspace.0, &mut self.block);
         if BLOCK_SIZE <= self.block.len() { self.end_block() } else { Ok(()) }
+    }
+
+    fn add_trailer(&mut self, stop_begun_us: u64) -> io::Result<()> {
+        let trailer = Trailer { elapsed_ms: (clock::monotonic_us() - stop_begun_us) / 1_000 };
+        self.writer.write_block(&[&[TRAILER_KIND][..], &trailer.encode_to_vec()].concat())
     }
 
     fn end_block(&mut self) -> io::Result<()> {

@@ -58,6 +58,7 @@ impl LogBuilder {
                 wrap: None,
                 high_water: None,
                 provisional: None,
+                stop_generation: 0,
             },
             writer: WriterInfo {
                 cluster,

@@ -24,6 +24,8 @@ const KEY_COUNT: u32 = 24;
 /// The list has a chunk table.
 const LIST_LENGTH: i64 = 12;
 const ELEMENT_SIZE: usize = 2_000;
+/// This many values of that size exceed the memory of a `cache` that has a disk tier.
+const FILLER_COUNT: u32 = 60;
 /// The longest pause between two starts. All nodes are back before the first gives up on their copies.
 const GAP_HEARTBEATS_MAX: u64 = 30;
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -71,6 +73,9 @@ async fn run_restarts(world: &World, random: &mut Random) -> Option<()> {
     let late = *random.pick(&all);
     let others = Vec::from_iter(all.iter().copied().filter(|node| *node != late));
     write(world, 3, all.clone()).await?;
+    if world.plan.knobs.cache_disk {
+        evict_to_disk_tier(world, late).await?;
+    }
     world.note(&format!("all nodes stop, and {} misses a FLUSHALL and writes", host_name(late)));
     stop(world, &all, random).await?;
     start(world, &others, random).await;
@@ -86,6 +91,19 @@ async fn run_restarts(world: &World, random: &mut Random) -> Option<()> {
     probe::run(world, read_alone).await.then_some(())?;
     start(world, &others, random).await;
     read(world, Expected::Value(4), others).await
+}
+
+/// Writes more to `cache` than a node's memory holds, so that the earlier keys go to its disk tier.
+async fn evict_to_disk_tier(simulation: &World, node: NodeIndex) -> Option<()> {
+    let work = move || async move {
+        let world = &*world();
+        let mut probe = Probe::new(world, CACHE).pinned_to(node);
+        for key in 0..FILLER_COUNT {
+            probe.ask(&format!("SET warm:filler:{key} {}", "f".repeat(ELEMENT_SIZE))).await;
+        }
+        true
+    };
+    probe::run(simulation, work).await.then_some(())
 }
 
 fn flush_needs_every_node(world: &World) -> bool {

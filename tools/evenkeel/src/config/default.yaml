@@ -33,8 +33,8 @@ node:
   # Save the in-memory keyspaces in the data directory at a clean stop, and load them at the next
   # start: see docs/operations/warm-restarts.md.
   warm_restart: true
-  # Saving ends this long after `shutdown_delay_ms` has passed, up to 1 hour. Keep the sum of both
-  # 10 seconds below the stop timeout of the service manager.
+  # Saving ends this long after `shutdown_delay_ms` has passed, up to 1 hour. The service manager
+  # must wait for that delay, this time but at least 45 seconds, and 10 seconds more.
   shutdown_timeout_ms: 45000
 
 listen:

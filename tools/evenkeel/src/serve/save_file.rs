@@ -1,9 +1,11 @@
 //! The save file in the data directory, which keeps the in-memory keyspaces through a planned restart.
 
+use std::cell::Cell;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
+use std::rc::Rc;
 use std::time::UNIX_EPOCH;
 
 use evenkeel_node::config::SaveFile;
@@ -16,8 +18,11 @@ const FLUSH_BYTES: usize = 16 << 20;
 const FREE_BYTES_MIN: u64 = 64 << 20;
 
 /// The save file of a data directory.
+#[derive(Clone)]
 pub(crate) struct SavedKeys {
     dir: PathBuf,
+    /// Shared by the clones.
+    is_removed: Rc<Cell<bool>>,
 }
 
 struct Target {
@@ -28,7 +33,12 @@ struct Target {
 
 impl SavedKeys {
     pub(crate) fn of(dir: &Path) -> SavedKeys {
-        SavedKeys { dir: dir.to_owned() }
+        SavedKeys { dir: dir.to_owned(), is_removed: Rc::default() }
+    }
+
+    /// Returns whether the node has taken over the file's keys, so that only a clean stop keeps them.
+    pub(super) fn is_removed(&self) -> bool {
+        self.is_removed.get()
     }
 
     fn path(&self) -> PathBuf {
@@ -54,6 +64,7 @@ impl SaveFile for SavedKeys {
     }
 
     fn remove(&self) -> io::Result<()> {
+        self.is_removed.set(true);
         match fs::remove_file(self.path()) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
             removed => removed,

@@ -27,6 +27,7 @@ fn node(name: &str) -> NodeStatus {
         disk_backend: "io_uring".to_owned(),
         conditions: Vec::new(),
         keyspaces: Vec::new(),
+        warm_start: None,
     };
     let (id, address) = (format!("{name}id"), "127.0.0.1:7001".to_owned());
     NodeStatus {

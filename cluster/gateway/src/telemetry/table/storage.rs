@@ -1,4 +1,4 @@
-//! The figures of the log, the index, scrubbing and the cache's disk tier.
+//! The figures of the log, the index, scrubbing, the cache's disk tier and the save file.
 
 use crate::telemetry::figure::Source::{Latency, Lines, Number, Optional, Samples, Text};
 use crate::telemetry::figure::{Figure, field, unnamed};
@@ -16,6 +16,10 @@ pub(super) const LOG: &[Figure] = &[
         .gauge("evenkeel_log_live_bytes", "Bytes of the log that the index refers to."),
     field("log_room_bytes", Optional(|it| info::log_free_bytes(it.status)))
         .gauge("evenkeel_log_free_bytes", "Bytes that can still be written to the log. Absent if no limit is known."),
+    unnamed(Optional(|it| it.log_capacity_bytes))
+        .gauge("evenkeel_log_capacity_bytes", "The size to which `storage.disk_bytes_max` and the device let the log grow. Absent if neither is known."),
+    unnamed(Number(|it| it.log_cached_bytes))
+        .gauge("evenkeel_log_cached_bytes", "The part of the live bytes that belongs to caches on disk."),
     field("compaction_bytes", Number(|it| it.status.compaction_bytes))
         .counter("evenkeel_compaction_copied_bytes_total", "Bytes copied by compaction."),
     field("checkpoints", Number(|it| it.status.checkpoints))
@@ -132,4 +136,18 @@ pub(super) const CACHE_DISK: &[Figure] = &[
         .counter("evenkeel_cache_disk_evicted_segments_total", "Segments evicted from the disk tier."),
     field("cache_disk_reinserted", Optional(|it| Some(it.status.cache_disk?.reinserted)))
         .counter("evenkeel_cache_disk_reinserted_total", "Values kept when their segment was evicted."),
+];
+
+#[rustfmt::skip]
+pub(super) const WARM_START: &[Figure] = &[
+    field("warm_start_complete", Optional(|it| Some(it.warm_start?.is_complete.into())))
+        .gauge("evenkeel_warm_start_complete", "1 if the last stop saved all in-memory keys and this start read the whole file."),
+    field("warm_start_keys_at_stop", Optional(|it| it.warm_start?.keys_at_stop))
+        .gauge("evenkeel_warm_start_keys_at_stop", "In-memory keys that the node had to save at its last stop."),
+    field("warm_start_loaded_keys", Optional(|it| Some(it.warm_start?.loaded_keys)))
+        .gauge("evenkeel_warm_start_loaded_keys", "Saved keys that this start has loaded."),
+    field("warm_start_save_ms", Optional(|it| it.warm_start?.save_ms))
+        .gauge("evenkeel_warm_start_save_seconds", "The time from the beginning of the last stop to the end of its save, which `node.shutdown_timeout_ms` limits.").milliseconds(),
+    field("warm_start_load_ms", Optional(|it| Some(it.warm_start?.load_ms)))
+        .gauge("evenkeel_warm_start_load_seconds", "The time that this start took to load the saved keys.").milliseconds(),
 ];

@@ -18,7 +18,6 @@ use evenkeel_wire::reply::Reply;
 
 use crate::api::Execution;
 use crate::cache::disk_tier::access::{AccessIntent, intents_of};
-use crate::cache::disk_tier::dirty::DirtyKeys;
 use crate::cache::disk_tier::fetched::FetchedValues;
 use crate::cache::disk_tier::{DiskTier, Stage, reads_overtake};
 use crate::cache::{LocalCache, Scope};
@@ -118,6 +117,20 @@ impl LocalCache {
         ));
         drop(runtime::spawn(Rc::clone(self).run_disk_tier(taken)));
         Ok(())
+    }
+
+    /// Keeps a tier that was just opened from serving keys until `release_disk_tier`.
+    pub(crate) fn withhold_disk_tier(&self) {
+        assert!(matches!(*self.disk_tier.stage.borrow(), Stage::Loading(_)), "no key was served");
+        self.disk_tier.is_withheld.set(true);
+    }
+
+    /// Lets the tier serve the keys of the previous process, unless they were flushed.
+    pub(crate) fn release_disk_tier(&self, was_flushed: bool) {
+        if was_flushed {
+            self.disk_tier.mark_all_dirty();
+        }
+        self.disk_tier.is_withheld.set(false);
     }
 
     /// Lets the disk tier do its periodic work.
@@ -238,9 +251,7 @@ impl LocalCache {
 
     /// Clears the disk tier. It admits nothing until the returned guard is dropped.
     async fn clear_disk_tier(&self) -> Pause {
-        if let Stage::Loading(dirty) = &mut *self.disk_tier.stage.borrow_mut() {
-            *dirty = DirtyKeys { is_cleared: true, ..DirtyKeys::default() };
-        }
+        self.disk_tier.mark_all_dirty();
         let pause = Pause::new(&self.disk_tier);
         while let Some(number) = self.disk_tier.with(Flash::clear).flatten() {
             self.disk_tier.wait_for_tombstones(number).await;

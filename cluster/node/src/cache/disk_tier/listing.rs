@@ -66,7 +66,7 @@ impl LocalCache {
         while self.disk_tier.is_enabled() && !self.disk_tier.is_listable.get() {
             if deadline_us < now().0 {
                 return ErrorKind::TryAgain.reply(
-                    "the disk tier of `cache` is still loading, so its keys cannot be listed",
+                    "the disk tier of `cache` is still loading or waits for a quorum, so its keys cannot be listed",
                 );
             }
             runtime::sleep(POLL_INTERVAL).await;
