@@ -82,6 +82,21 @@ tests:
               summary: At least one node cannot reach the member n3.
               runbook_url: docs/operations/runbook.md#evenkeelmemberunreachable
 
+  - name: EvenkeelMemberUnreachable fires for a relayed link
+    interval: 1m
+    input_series:
+      - {series: 'evenkeel_member_up{job="evenkeel", instance="a", member="n2"}', values: 1x60}
+      - {series: 'evenkeel_members_relayed{job="evenkeel", instance="a"}', values: 1x60}
+      - {series: 'evenkeel_members_relayed{job="evenkeel", instance="b"}', values: 0 1 0x58}
+    alert_rule_test:
+      - alertname: EvenkeelMemberUnreachable
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: evenkeel, instance: a}
+            exp_annotations:
+              summary: a reaches a member only through a third node.
+              runbook_url: docs/operations/runbook.md#evenkeelmemberunreachable
+
   - name: EvenkeelNoQuorum
     interval: 1m
     input_series:
@@ -611,6 +626,183 @@ tests:
             exp_annotations:
               summary: The log of e is nearly full, or will be soon.
               runbook_url: docs/operations/runbook.md#evenkeeldisknearlyfull
+
+  # The nodes in the next three tests report their capacity and their cached bytes. Those in the
+  # other tests do not, like releases before 0.5.0.
+  - name: EvenkeelDiskNearlyFull watches the device
+    interval: 1m
+    input_series:
+      # There is no limit.
+      - {series: 'evenkeel_log_live_bytes{job="evenkeel", instance="a"}', values: 8100x60}
+      - {series: 'evenkeel_log_cached_bytes{job="evenkeel", instance="a"}', values: 0x60}
+      - {series: 'evenkeel_log_size_bytes{job="evenkeel", instance="a"}', values: 8800x60}
+      - {series: 'evenkeel_log_segments{job="evenkeel", instance="a"}', values: 220x60}
+      - {series: 'evenkeel_log_segments_free{job="evenkeel", instance="a"}', values: 0x60}
+      - {series: 'evenkeel_log_capacity_bytes{job="evenkeel", instance="a"}', values: 10000x60}
+      # The device is smaller than the limit.
+      - {series: 'evenkeel_log_live_bytes{job="evenkeel", instance="b"}', values: 8100x60}
+      - {series: 'evenkeel_log_cached_bytes{job="evenkeel", instance="b"}', values: 0x60}
+      - {series: 'evenkeel_log_size_bytes{job="evenkeel", instance="b"}', values: 8800x60}
+      - {series: 'evenkeel_log_segments{job="evenkeel", instance="b"}', values: 220x60}
+      - {series: 'evenkeel_log_segments_free{job="evenkeel", instance="b"}', values: 0x60}
+      - {series: 'evenkeel_log_capacity_bytes{job="evenkeel", instance="b"}', values: 10000x60}
+      - {series: 'evenkeel_log_free_bytes{job="evenkeel", instance="b"}', values: 90000x60}
+      # Values of 1 MiB leave a quarter of each segment unused.
+      - {series: 'evenkeel_log_live_bytes{job="evenkeel", instance="c"}', values: 570x60}
+      - {series: 'evenkeel_log_cached_bytes{job="evenkeel", instance="c"}', values: 0x60}
+      - {series: 'evenkeel_log_size_bytes{job="evenkeel", instance="c"}', values: 760x60}
+      - {series: 'evenkeel_log_segments{job="evenkeel", instance="c"}', values: 190x60}
+      - {series: 'evenkeel_log_segments_free{job="evenkeel", instance="c"}', values: 0x60}
+      - {series: 'evenkeel_log_capacity_bytes{job="evenkeel", instance="c"}', values: 800x60}
+      # There is no limit, and half of the device is free.
+      - {series: 'evenkeel_log_live_bytes{job="evenkeel", instance="d"}', values: 4000x60}
+      - {series: 'evenkeel_log_cached_bytes{job="evenkeel", instance="d"}', values: 0x60}
+      - {series: 'evenkeel_log_size_bytes{job="evenkeel", instance="d"}', values: 5000x60}
+      - {series: 'evenkeel_log_segments{job="evenkeel", instance="d"}', values: 125x60}
+      - {series: 'evenkeel_log_segments_free{job="evenkeel", instance="d"}', values: 0x60}
+      - {series: 'evenkeel_log_capacity_bytes{job="evenkeel", instance="d"}', values: 10000x60}
+      # The files are as large as the limit, but many are free.
+      - {series: 'evenkeel_log_live_bytes{job="evenkeel", instance="e"}', values: 151x60}
+      - {series: 'evenkeel_log_cached_bytes{job="evenkeel", instance="e"}', values: 0x60}
+      - {series: 'evenkeel_log_size_bytes{job="evenkeel", instance="e"}', values: 252x60}
+      - {series: 'evenkeel_log_segments{job="evenkeel", instance="e"}', values: 63x60}
+      - {series: 'evenkeel_log_segments_free{job="evenkeel", instance="e"}', values: 12x60}
+      - {series: 'evenkeel_log_capacity_bytes{job="evenkeel", instance="e"}', values: 256x60}
+      - {series: 'evenkeel_log_free_bytes{job="evenkeel", instance="e"}', values: 55x60}
+      # The files take most of the device for four minutes.
+      - {series: 'evenkeel_log_live_bytes{job="evenkeel", instance="f"}', values: 6000x60}
+      - {series: 'evenkeel_log_cached_bytes{job="evenkeel", instance="f"}', values: 0x60}
+      - {series: 'evenkeel_log_size_bytes{job="evenkeel", instance="f"}', values: 8000x4 9600x3 8000x50}
+      - {series: 'evenkeel_log_segments{job="evenkeel", instance="f"}', values: 200x4 240x3 200x50}
+      - {series: 'evenkeel_log_segments_free{job="evenkeel", instance="f"}', values: 0x60}
+      - {series: 'evenkeel_log_capacity_bytes{job="evenkeel", instance="f"}', values: 10000x60}
+      # The log is empty, with a limit of 64 MiB.
+      - {series: 'evenkeel_log_live_bytes{job="evenkeel", instance="g"}', values: 0x60}
+      - {series: 'evenkeel_log_cached_bytes{job="evenkeel", instance="g"}', values: 0x60}
+      - {series: 'evenkeel_log_size_bytes{job="evenkeel", instance="g"}', values: 20x60}
+      - {series: 'evenkeel_log_segments{job="evenkeel", instance="g"}', values: 5x60}
+      - {series: 'evenkeel_log_segments_free{job="evenkeel", instance="g"}', values: 0x60}
+      - {series: 'evenkeel_log_capacity_bytes{job="evenkeel", instance="g"}', values: 64x60}
+      - {series: 'evenkeel_log_free_bytes{job="evenkeel", instance="g"}', values: 64x60}
+    alert_rule_test:
+      - {alertname: EvenkeelDiskNearlyFull, eval_time: 1m, exp_alerts: []}
+      - alertname: EvenkeelDiskNearlyFull
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: evenkeel, instance: a}
+            exp_annotations:
+              summary: The log of a is nearly full, or will be soon.
+              runbook_url: docs/operations/runbook.md#evenkeeldisknearlyfull
+          - exp_labels: {severity: warning, job: evenkeel, instance: b}
+            exp_annotations:
+              summary: The log of b is nearly full, or will be soon.
+              runbook_url: docs/operations/runbook.md#evenkeeldisknearlyfull
+          - exp_labels: {severity: warning, job: evenkeel, instance: c}
+            exp_annotations:
+              summary: The log of c is nearly full, or will be soon.
+              runbook_url: docs/operations/runbook.md#evenkeeldisknearlyfull
+      - alertname: EvenkeelDiskNearlyFull
+        eval_time: 8m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: evenkeel, instance: a}
+            exp_annotations:
+              summary: The log of a is nearly full, or will be soon.
+              runbook_url: docs/operations/runbook.md#evenkeeldisknearlyfull
+          - exp_labels: {severity: warning, job: evenkeel, instance: b}
+            exp_annotations:
+              summary: The log of b is nearly full, or will be soon.
+              runbook_url: docs/operations/runbook.md#evenkeeldisknearlyfull
+          - exp_labels: {severity: warning, job: evenkeel, instance: c}
+            exp_annotations:
+              summary: The log of c is nearly full, or will be soon.
+              runbook_url: docs/operations/runbook.md#evenkeeldisknearlyfull
+
+  - name: EvenkeelDiskNearlyFull predicts growth on a device and beside a cache
+    interval: 1m
+    input_series:
+      # There is no limit, and the device would be full after 25 minutes.
+      - {series: 'evenkeel_log_live_bytes{job="evenkeel", instance="a"}', values: 0+400x24}
+      - {series: 'evenkeel_log_cached_bytes{job="evenkeel", instance="a"}', values: 0x60}
+      - {series: 'evenkeel_log_size_bytes{job="evenkeel", instance="a"}', values: 400+400x24}
+      - {series: 'evenkeel_log_segments{job="evenkeel", instance="a"}', values: 10+10x24}
+      - {series: 'evenkeel_log_segments_free{job="evenkeel", instance="a"}', values: 0x60}
+      - {series: 'evenkeel_log_capacity_bytes{job="evenkeel", instance="a"}', values: 10000x60}
+      # A store grows as fast, and the cache shrinks.
+      - {series: 'evenkeel_log_live_bytes{job="evenkeel", instance="b"}', values: 7290+100x20}
+      - {series: 'evenkeel_log_cached_bytes{job="evenkeel", instance="b"}', values: 7290-300x20}
+      - {series: 'evenkeel_log_size_bytes{job="evenkeel", instance="b"}', values: 10000x60}
+      - {series: 'evenkeel_log_segments{job="evenkeel", instance="b"}', values: 250x60}
+      - {series: 'evenkeel_log_segments_free{job="evenkeel", instance="b"}', values: 10x60}
+      - {series: 'evenkeel_log_capacity_bytes{job="evenkeel", instance="b"}', values: 10000x60}
+      - {series: 'evenkeel_log_free_bytes{job="evenkeel", instance="b"}', values: 400x60}
+      - {series: 'evenkeel_keyspace_info{job="evenkeel", instance="b", keyspace="pages", eviction="lru"}', values: 1x60}
+      - {series: 'evenkeel_keyspace_evicts_when_full{job="evenkeel", instance="b", keyspace="pages"}', values: 1x60}
+      - {series: 'evenkeel_keyspace_keys{job="evenkeel", instance="b", keyspace="pages"}', values: 9x60}
+    alert_rule_test:
+      - {alertname: EvenkeelDiskNearlyFull, eval_time: 4m, exp_alerts: []}
+      - alertname: EvenkeelDiskNearlyFull
+        eval_time: 8m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: evenkeel, instance: a}
+            exp_annotations:
+              summary: The log of a is nearly full, or will be soon.
+              runbook_url: docs/operations/runbook.md#evenkeeldisknearlyfull
+          - exp_labels: {severity: warning, job: evenkeel, instance: b}
+            exp_annotations:
+              summary: The log of b is nearly full, or will be soon.
+              runbook_url: docs/operations/runbook.md#evenkeeldisknearlyfull
+
+  - name: EvenkeelDiskNearlyFull ignores the data of a cache on disk
+    interval: 1m
+    input_series:
+      # The cache fills a device without a limit.
+      - {series: 'evenkeel_log_live_bytes{job="evenkeel", instance="a"}', values: 0+400x18 7290x40}
+      - {series: 'evenkeel_log_cached_bytes{job="evenkeel", instance="a"}', values: 0+400x18 7290x40}
+      - {series: 'evenkeel_log_size_bytes{job="evenkeel", instance="a"}', values: 400+400x24 10000x35}
+      - {series: 'evenkeel_log_segments{job="evenkeel", instance="a"}', values: 10+10x24 250x35}
+      - {series: 'evenkeel_log_segments_free{job="evenkeel", instance="a"}', values: 0x60}
+      - {series: 'evenkeel_log_capacity_bytes{job="evenkeel", instance="a"}', values: 10000x60}
+      - {series: 'evenkeel_keyspace_info{job="evenkeel", instance="a", keyspace="pages", eviction="lru"}', values: 1x60}
+      - {series: 'evenkeel_keyspace_evicts_when_full{job="evenkeel", instance="a", keyspace="pages"}', values: 1x60}
+      - {series: 'evenkeel_keyspace_keys{job="evenkeel", instance="a", keyspace="pages"}', values: 9x60}
+      # A store beside the cache would fill the log after four hours.
+      - {series: 'evenkeel_log_live_bytes{job="evenkeel", instance="b"}', values: 7290+10x60}
+      - {series: 'evenkeel_log_cached_bytes{job="evenkeel", instance="b"}', values: 7290-30x60}
+      - {series: 'evenkeel_log_size_bytes{job="evenkeel", instance="b"}', values: 10000x60}
+      - {series: 'evenkeel_log_segments{job="evenkeel", instance="b"}', values: 250x60}
+      - {series: 'evenkeel_log_segments_free{job="evenkeel", instance="b"}', values: 10x60}
+      - {series: 'evenkeel_log_capacity_bytes{job="evenkeel", instance="b"}', values: 10000x60}
+      - {series: 'evenkeel_log_free_bytes{job="evenkeel", instance="b"}', values: 400x60}
+      - {series: 'evenkeel_keyspace_info{job="evenkeel", instance="b", keyspace="pages", eviction="lru"}', values: 1x60}
+      - {series: 'evenkeel_keyspace_evicts_when_full{job="evenkeel", instance="b", keyspace="pages"}', values: 1x60}
+      - {series: 'evenkeel_keyspace_keys{job="evenkeel", instance="b", keyspace="pages"}', values: 9x60}
+      # A node with a store and a cache restarts and loads its shards.
+      - {series: 'evenkeel_log_live_bytes{job="evenkeel", instance="c"}', values: 8500x9 0 2000 5000 8500x40}
+      - {series: 'evenkeel_log_cached_bytes{job="evenkeel", instance="c"}', values: 3500x9 0 1000 2000 3500x40}
+      - {series: 'evenkeel_log_size_bytes{job="evenkeel", instance="c"}', values: 10000x60}
+      - {series: 'evenkeel_log_segments{job="evenkeel", instance="c"}', values: 250x60}
+      - {series: 'evenkeel_log_segments_free{job="evenkeel", instance="c"}', values: 10x60}
+      - {series: 'evenkeel_log_capacity_bytes{job="evenkeel", instance="c"}', values: 10000x60}
+      - {series: 'evenkeel_log_free_bytes{job="evenkeel", instance="c"}', values: 400x60}
+      - {series: 'evenkeel_keyspace_info{job="evenkeel", instance="c", keyspace="pages", eviction="lru"}', values: 1x60}
+      - {series: 'evenkeel_keyspace_evicts_when_full{job="evenkeel", instance="c", keyspace="pages"}', values: 1x60}
+      - {series: 'evenkeel_keyspace_keys{job="evenkeel", instance="c", keyspace="pages"}', values: 9x60}
+      # The node is upgraded.
+      - {series: 'evenkeel_log_live_bytes{job="evenkeel", instance="d"}', values: 8500x60}
+      - {series: 'evenkeel_log_cached_bytes{job="evenkeel", instance="d"}', values: _x10 3500x50}
+      - {series: 'evenkeel_log_size_bytes{job="evenkeel", instance="d"}', values: 10000x60}
+      - {series: 'evenkeel_log_segments{job="evenkeel", instance="d"}', values: 250x60}
+      - {series: 'evenkeel_log_segments_free{job="evenkeel", instance="d"}', values: 10x60}
+      - {series: 'evenkeel_log_capacity_bytes{job="evenkeel", instance="d"}', values: _x10 10000x50}
+      - {series: 'evenkeel_log_free_bytes{job="evenkeel", instance="d"}', values: 400x60}
+      - {series: 'evenkeel_keyspace_info{job="evenkeel", instance="d", keyspace="pages", eviction="lru"}', values: 1x60}
+      - {series: 'evenkeel_keyspace_evicts_when_full{job="evenkeel", instance="d", keyspace="pages"}', values: 1x60}
+      - {series: 'evenkeel_keyspace_keys{job="evenkeel", instance="d", keyspace="pages"}', values: 9x60}
+    alert_rule_test:
+      - {alertname: EvenkeelDiskNearlyFull, eval_time: 8m, exp_alerts: []}
+      - {alertname: EvenkeelDiskNearlyFull, eval_time: 14m, exp_alerts: []}
+      - {alertname: EvenkeelDiskNearlyFull, eval_time: 17m, exp_alerts: []}
+      - {alertname: EvenkeelDiskNearlyFull, eval_time: 30m, exp_alerts: []}
 
   - name: EvenkeelDiskFull
     interval: 1m

@@ -26,12 +26,15 @@ groups:
         annotations:
           summary: "The cluster has more running members than Prometheus has targets."
           runbook_url: docs/operations/runbook.md#evenkeelmembernotscraped
+      # A member counts as up while a third node relays its link.
       - alert: EvenkeelMemberUnreachable
-        expr: min by (job, member) (evenkeel_member_up) == 0
+        expr: min by (job, member) (evenkeel_member_up) == 0 or evenkeel_members_relayed > 0
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "At least one node cannot reach the member {{ $labels.member }}."
+          summary: >-
+            {{ if $labels.member }}At least one node cannot reach the member {{ $labels.member }}.
+            {{- else }}{{ $labels.instance }} reaches a member only through a third node.{{ end }}
           runbook_url: docs/operations/runbook.md#evenkeelmemberunreachable
       - alert: EvenkeelNoQuorum
         expr: evenkeel_conditions{kind="no_quorum"} > 0
@@ -136,35 +139,51 @@ groups:
 
   - name: evenkeel-storage
     rules:
-      # The usable space is the limit less seven segments, which are open or reserved for compaction.
-      # The limit is the log's size plus the free bytes outside its files. The files include the free
-      # segments, or about four preallocated ones. Size divided by segments is the size of one.
+      # The usable space is the capacity less seven segments, which are open or reserved for compaction.
+      # Size divided by segments is the size of one. Releases before 0.5.0 report no capacity. Their
+      # limit is the log's size plus the free bytes outside its files, which include the free segments,
+      # or about four preallocated ones.
       #
       # The rule fires in these cases, in the order of the expression:
       # 1. Live data exceeds 95 % of the usable space. A cache on disk fills three quarters of what
       #    other data leaves, so the other data alone then exceeds 80 %.
-      # 2. Live data exceeds 80 %, or will reach 100 % in 30 minutes. Growth counts from the earlier
-      #    maximum, because the gauge also rises while a restarted node loads its shards.
-      # 3. Compaction cannot keep five segments and a tenth of the log free. The unused ends of
+      # 2. Live data outside the caches on disk exceeds 80 %, or will reach 100 % in 30 minutes. Growth
+      #    counts from the earlier maximum, because the gauge also rises while a restarted node loads
+      #    its shards.
+      # 3. The same holds for all live data.
+      # 4. Compaction cannot keep five segments and a tenth of the log free. The unused ends of
       #    segments are neither live nor free.
-      # The last two do not apply while a cache on disk has keys to evict and no write is refused.
+      # 5. The log's files leave less than a tenth of their size to grow into. The free bytes of case 4
+      #    ignore the device until it is full.
+      # The last three do not apply while a cache on disk has keys to evict and no write is refused.
       - alert: EvenkeelDiskNearlyFull
         expr: |-
           evenkeel_log_live_bytes / 0.95 > (
-            evenkeel_log_size_bytes - 7 * evenkeel_log_size_bytes / evenkeel_log_segments
+            evenkeel_log_capacity_bytes
+            or evenkeel_log_size_bytes
             + clamp_min(evenkeel_log_free_bytes - clamp_min(evenkeel_log_segments_free, 4) * evenkeel_log_size_bytes / evenkeel_log_segments, 0)
-          )
+          ) - 7 * evenkeel_log_size_bytes / evenkeel_log_segments
+          or (
+            7 * (evenkeel_log_live_bytes - evenkeel_log_cached_bytes)
+            - 6 * max_over_time((evenkeel_log_live_bytes - evenkeel_log_cached_bytes)[1h:15s] offset 5m)
+            > (evenkeel_log_live_bytes - evenkeel_log_cached_bytes) / 0.8
+            or (evenkeel_log_live_bytes - evenkeel_log_cached_bytes) / 0.8
+          ) > evenkeel_log_capacity_bytes - 7 * evenkeel_log_size_bytes / evenkeel_log_segments
           or (
             (
               (
-                evenkeel_log_live_bytes + 6 * (evenkeel_log_live_bytes - max_over_time(evenkeel_log_live_bytes[1h] offset 5m))
+                7 * evenkeel_log_live_bytes - 6 * max_over_time(evenkeel_log_live_bytes[1h] offset 5m)
                 > evenkeel_log_live_bytes / 0.8
                 or evenkeel_log_live_bytes / 0.8
               ) > (
-                evenkeel_log_size_bytes - 7 * evenkeel_log_size_bytes / evenkeel_log_segments
+                evenkeel_log_capacity_bytes
+                or evenkeel_log_size_bytes
                 + clamp_min(evenkeel_log_free_bytes - clamp_min(evenkeel_log_segments_free, 4) * evenkeel_log_size_bytes / evenkeel_log_segments, 0)
-              )
+              ) - 7 * evenkeel_log_size_bytes / evenkeel_log_segments
               or max_over_time(evenkeel_log_free_bytes[5m]) < 5 * evenkeel_log_size_bytes / evenkeel_log_segments + 0.1 * evenkeel_log_size_bytes
+              or max_over_time(
+                (evenkeel_log_capacity_bytes - evenkeel_log_size_bytes * (1 - evenkeel_log_segments_free / evenkeel_log_segments))[5m:15s]
+              ) < 0.1 * evenkeel_log_size_bytes
             )
             unless on (job, instance) (
               evenkeel_keyspace_evicts_when_full == 1
