@@ -61,7 +61,7 @@ const DRAIN_MAX: Duration = Duration::from_secs(10);
 /// The longest drain, and the time for closing the log after it.
 const HANDOVER_MAX: Duration = Duration::from_secs(45);
 /// The time after the save for its last flush and for the exit.
-const EXIT_TIME_MAX: Duration = Duration::from_secs(15);
+const EXIT_TIME_MAX: Duration = Duration::from_secs(10);
 /// How long a new node keeps its client ports closed until `shared` has its declared settings.
 const DECLARATION_WAIT_MAX: Duration = Duration::from_secs(10);
 /// How long a node with saved keys of local keyspaces keeps its client ports closed until it has a quorum.

@@ -29,7 +29,7 @@ impl GroupCall {
 pub(super) fn size_of(reply: &Reply) -> usize {
     match reply {
         Reply::Bulk(bytes) => bytes.len(),
-        Reply::Array(replies) => replies.iter().map(size_of).sum(),
+        Reply::Array(replies) | Reply::Set(replies) => replies.iter().map(size_of).sum(),
         Reply::Map(pairs) => pairs.iter().map(|(key, value)| size_of(key) + size_of(value)).sum(),
         _ => 8,
     }
