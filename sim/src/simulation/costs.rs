@@ -81,6 +81,8 @@ const CASES: &[Case] = &[
     ("30 concurrent SETs, sent to the leader", At::Leader, 30, one_each, 1, 6),
     // Each write has a task. The simulator runs tasks in random order, which can split either half in two.
     ("50 pairs of SET and EXPIRE, sent to another node", At::Other, 1, |_| with_ttls(50), 4, 12),
+    // One command at a time, these would take more than 400 round trips.
+    ("400 pairs of a script and GET, in `shared`", At::Other, 1, |_| cached_scripts(400), 40, 0),
 ];
 
 pub(super) fn words(words: &[&str]) -> Command {
@@ -102,6 +104,15 @@ fn pipeline(count: usize) -> Vec<Command> {
 fn with_ttls(count: usize) -> Vec<Command> {
     let expire = |set: &Command| vec![b"EXPIRE".to_vec(), set[1].clone(), b"1000".to_vec()];
     pipeline(count).iter().flat_map(|set| [set.clone(), expire(set)]).collect()
+}
+
+fn cached_scripts(count: usize) -> Vec<Command> {
+    let mut commands = vec![words(&["SELECT", "shared"])];
+    for key in (0..count).map(|number| format!("user:{number}")) {
+        commands.push(words(&["EVAL", "return redis.call('INCR', KEYS[1])", "1", &key]));
+        commands.push(words(&["GET", &key]));
+    }
+    commands
 }
 
 fn one_each(client: usize) -> Vec<Command> {

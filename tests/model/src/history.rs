@@ -39,7 +39,8 @@ pub struct Tolerance {
     pub loses_updates: bool,
     /// `EXEC` may abort although no watched key has changed.
     pub loses_watches: bool,
-    /// `EXEC` may abort while a sorted set is watched, because the purge of its removed members changes it.
+    /// `EXEC` may abort while a sorted set is watched after a range removal, because the purge of the
+    /// removed members changes it.
     pub purges_sorted_sets: bool,
     /// Pipelined commands keep their order only on the same key.
     pub orders_by_key: bool,

@@ -51,8 +51,11 @@ fn assert_deep(
     let last = replies.chunks(replies.len() / DEPTH).map(|round| round.last().unwrap().clone());
     assert_eq!(Vec::from_iter(last), Vec::from_iter((0..DEPTH).map(expected)), "{}", round(0));
     let used = info(client, counter) - before;
-    // Four transactions over all shards of a cache take about 85 forwards, and more on a busy machine.
-    assert!(used < 2 * DEPTH as u64 / 3, "{used} {counter} for {DEPTH} times `{}`", round(0));
+    // The forwards of transactions over all shards of a cache depend on the machine's load, so
+    // `cargo sim bench costs` counts that case.
+    let depends_on_load = counter == "forwarded" && round(0).contains("user:");
+    let is_deep = used < DEPTH as u64 / 3 || depends_on_load;
+    assert!(is_deep, "{used} {counter} for {DEPTH} times `{}`", round(0));
 }
 
 #[test]

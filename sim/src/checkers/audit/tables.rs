@@ -9,7 +9,7 @@ use std::time::Duration;
 use evenkeel_core::placement::catalog::{KeyspaceId, ShardId};
 use evenkeel_runtime::simulated;
 
-use self::Allowance::{Limited, PerMember, PerShard};
+use self::Allowance::{Fixed, PerKeyspace, PerMember, PerMemberAndShard, PerSegment, PerShard};
 use crate::environment::fault::NodeIndex;
 use crate::reports::text::word;
 use crate::simulation::{World, host_name};
@@ -27,8 +27,13 @@ enum Allowance {
     PerMember(usize),
     /// By this many elements for each shard of any keyspace.
     PerShard(usize),
-    /// It is a cache or a history, with a limit of its own.
-    Limited,
+    /// By this many elements for each pair of those.
+    PerMemberAndShard(usize),
+    PerKeyspace(usize),
+    /// By this many elements for each segment of the log.
+    PerSegment(usize),
+    /// By this many elements, which is usually a constant of the product.
+    Fixed(usize),
 }
 
 /// The tables that an idle node keeps, by the ends of their names.
@@ -46,29 +51,45 @@ const ALLOWANCES: &[(Allowance, &str)] = &[
     (PerShard(1), "PeerHealth.commits GroupClient.client_sessions SplitProgress.moved"),
     (PerShard(1), "eviction/mod.rs EvictionState.paused_until_us"),
     (PerShard(8), "Report.led"),
-    (PerShard(16), "SendQueue.last"),
+    (PerMemberAndShard(1), "SendQueue.last Repeats.0"),
+    (PerMemberAndShard(2), "Receipts.by_shard"),
     // A follower of an idle shard keeps a deposed leader's entries until they are overwritten.
     (PerShard(2), "Unapplied.locations"),
-    // Arrays of a fixed length.
-    (Limited, "Replica.leaves Replica.locks Locks.committed_us Uncommitted.written"),
-    (Limited, "MemoryQueues.checked_us Table.counts StateMachine.delete_watermarks"),
-    // Settings, statistics and reports.
-    (Limited, "::SettingsTable ::WarmRestartOptions MemoryPool.old_accesses ::KeySamples"),
-    (Limited, "::NodeConfig ::PeerSecurity ::Authenticator ::FirewallOptions ::Acceptors ::Bounds"),
-    (Limited, "::RunInfo ::RequestMetrics Metrics.errors ::SlowLog RecentEvents.events ::Watchdog"),
-    (Limited, "peer_health::Report report_gossip::Report ConditionTracker.tracked topology::Cache"),
+    // Arrays of a fixed length, and tables by hash slot.
+    (PerKeyspace(16_384), "Replica.leaves Locks.committed_us StateMachine.delete_watermarks"),
+    (PerKeyspace(4_096), "Uncommitted.written"),
+    (PerKeyspace(1_024), "Replica.locks"),
+    (Fixed(11), "MemoryQueues.checked_us"),
+    (PerMember(4), "Table.counts"),
+    // Settings, statistics and reports. For a type, this is the number of its values.
+    (Fixed(1), "::SettingsTable ::WarmRestartOptions ::NodeConfig ::PeerSecurity ::Authenticator"),
+    (Fixed(1), "::FirewallOptions ::Acceptors ::RunInfo ::RequestMetrics ::SlowLog ::Watchdog"),
+    (Fixed(1), "topology::Cache"),
+    (PerKeyspace(1), "MemoryPool.old_accesses"),
+    (PerShard(1), "::KeySamples ::Bounds Placement.colocations"),
+    (PerMember(1), "peer_health::Report report_gossip::Report"),
+    (PerMember(4), "ConditionTracker.tracked"),
+    (Fixed(65), "Metrics.errors"),
+    (Fixed(256), "RecentEvents.events"),
     // Caches that only a new entry shortens.
-    (Limited, "Pool.places Pool.shares Share.sources Firewall.addresses Scrubber.harmless"),
-    (Limited, "Calls.recent_writes Locks.released Session.applied Sessions.sessions Group.views"),
-    (Limited, "Keepalives.0 Repeats.0 Chains.0 ranges::Chain Placement.colocations"),
-    // The last receipts of each sender stay for as long as a request may take.
-    (Limited, "Receipts.by_shard SenderReceipts.receipts Receipt.reply"),
+    (Fixed(65_536), "Pool.places Pool.shares Share.sources Firewall.addresses"),
+    (PerKeyspace(256), "Calls.recent_writes"),
+    (PerShard(256), "Locks.released"),
+    (PerShard(1_024), "Sessions.sessions"),
+    // The backups of the last minute, and their snapshots.
+    (Fixed(32), "Keepalives.0 Chains.0 ranges::Chain"),
+    (PerShard(8), "Group.views"),
+    // The replies to each sender's last writes, which no later request has acknowledged.
+    (PerMemberAndShard(64), "Session.applied SenderReceipts.receipts"),
     // The scrubber tries a segment that it could not repair again only after ten minutes.
-    (Limited, "Damage.unrepaired"),
+    (PerSegment(1), "Damage.unrepaired Scrubber.harmless"),
     // Half-open connections stay, because the simulated network has no TCP keepalive.
-    (Limited, "transport/listener.rs"),
-    // The retained log, and one task that serves all deadlines.
-    (Limited, "EntryLocations.locations EntryLocations.terms Uncommitted.groups src/deadlines.rs"),
+    (PerMember(16), "transport/listener.rs"),
+    // The retained log, and the tasks that serve deadlines.
+    (PerSegment(4_096), "EntryLocations.locations"),
+    (PerShard(64), "EntryLocations.terms"),
+    (PerShard(4), "Uncommitted.groups"),
+    (Fixed(8), "src/deadlines.rs"),
 ];
 
 pub(crate) type Sizes = BTreeMap<&'static str, usize>;
@@ -133,15 +154,21 @@ fn sizes(world: &World, node: NodeIndex) -> Sizes {
 fn excess(world: &World, node: NodeIndex) -> BTreeMap<&'static str, String> {
     let Some(running) = world.hosts[node].node.borrow().upgrade() else { return BTreeMap::new() };
     let shard_count: usize = running.keyspaces().iter().map(|it| it.shards.len().max(1)).sum();
+    let keyspace_count = running.keyspaces().len();
+    let segment_count = running.status().log_segments as usize;
     let member_count: usize = world.hosts.iter().map(|host| host.disk_count.get()).sum();
     let initial = world.initial_sizes.borrow();
     let has_far_clock = RELEASE_TIMEOUT / 4 < Duration::from_millis(clock_error_ms(&world.plan));
     let describe = |(name, size): (&'static str, usize)| {
         let is_listed = |names: &str| names.split(' ').any(|end| name.ends_with(end));
-        let growth = match ALLOWANCES.iter().find(|(_, names)| is_listed(names)) {
-            Some((PerMember(count), _)) => count * member_count,
-            Some((PerShard(count), _)) => count * shard_count,
-            Some((Limited, _)) => return None,
+        let allowance = ALLOWANCES.iter().find(|(_, names)| is_listed(names));
+        let growth = match allowance.map(|(allowance, _)| *allowance) {
+            Some(PerMember(count)) => count * member_count,
+            Some(PerShard(count)) => count * shard_count,
+            Some(PerMemberAndShard(count)) => count * member_count * shard_count,
+            Some(PerKeyspace(count)) => count * keyspace_count,
+            Some(PerSegment(count)) => count * segment_count,
+            Some(Fixed(count)) => count,
             // Each replica of a cached key lets it expire by its own clock.
             None if name.ends_with("LocalCache.store") && has_far_clock => return None,
             None => 0,
@@ -150,13 +177,13 @@ fn excess(world: &World, node: NodeIndex) -> BTreeMap<&'static str, String> {
         let short = name.trim_start_matches("evenkeel_");
         let text = if name.ends_with(".rs") {
             format!("{size} tasks from {name}, at most {limit} expected")
-        } else if name.contains('.') {
+        } else if name.contains('.') || allowance.is_some() {
             format!("{size} elements in `{short}`, at most {limit} expected")
         } else {
             format!("{size} values of `{short}`, which needs `#[derive(evenkeel_derive::Tables)]`")
         };
-        let is_type = !name.contains('.');
-        (limit < size || is_type).then_some((name, text))
+        let is_unlisted_type = !name.contains('.') && allowance.is_none();
+        (limit < size || is_unlisted_type).then_some((name, text))
     };
     sizes(world, node).into_iter().filter_map(describe).collect()
 }

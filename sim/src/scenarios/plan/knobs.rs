@@ -213,6 +213,12 @@ impl Knobs {
         Duration::from_micros(2 * self.link.latency_us + 500 * u64::from(self.disk_slowness))
     }
 
+    /// Returns whether a point is enabled at any of its places.
+    #[cfg(madsim)]
+    pub(crate) fn has_point(&self, name: &str) -> bool {
+        self.buggify_points().iter().any(|entry| buggify::split(entry).0 == name)
+    }
+
     /// Enables a point at all of its places.
     pub(super) fn enable_everywhere(&mut self, name: &str) {
         self.buggify_points_mut().retain(|entry| buggify::split(entry).0 != name);

@@ -108,7 +108,8 @@ impl Keyspace {
             missed_keys_return: self.evicts(world) || !expiry_is_final,
             loses_updates: self.mode == Replication::MultiMaster,
             loses_watches: is_cache || self.has_ranges(world),
-            purges_sorted_sets: self.has_log(),
+            // Only with small steps is a removal of these few members large enough.
+            purges_sorted_sets: self.has_log() && world.plan.knobs.has_point("node/key-by-key"),
             orders_by_key: is_cache || world.plan.knobs.has_workload(NamedWorkload::KeyOrder),
             separates_tags: self.has_ranges(world) || self.mode == Replication::MultiMaster,
         }

@@ -5,15 +5,28 @@
 use std::collections::BTreeSet;
 
 use super::operations::Operation;
-use super::{Outcome, Tolerance, Verdict, Violation};
+use super::{Outcome, Tolerance, Verdict, Violation, executed};
 use crate::commands::{self, info_of};
 use crate::reply::Expected;
 use crate::state::{Choices, Context, Evaluation, State};
 use crate::value::Value;
-use crate::{Reply, Server, text};
+use crate::value::stream::Id;
+use crate::{Command, Reply, Server, text};
 
 /// A claim shows this many characters of each command and reply.
 const CHARACTER_COUNT_MAX: usize = 300;
+/// The commands that remove a range of a sorted set.
+const RANGE_REMOVALS: [&str; 9] = [
+    "zremrangebylex",
+    "zremrangebyrank",
+    "zremrangebyscore",
+    "zpopmin",
+    "zpopmax",
+    "zmpop",
+    "bzpopmin",
+    "bzpopmax",
+    "bzmpop",
+];
 
 struct Search<'a> {
     operations: &'a [Operation],
@@ -189,7 +202,8 @@ impl Search<'_> {
                 let mut watch = state.other_watches.remove(&operation.pipeline).unwrap_or_default();
                 watch.may_abort |= self.tolerance.loses_watches && !watch.keys.is_empty();
                 watch.may_abort |= self.tolerance.purges_sorted_sets
-                    && watch.keys.iter().any(|key| is_sorted_set(&state, key));
+                    && watch.keys.iter().any(|key| is_sorted_set(&state, key))
+                    && self.follows_range_removal(operation);
                 state.connection.watch = watch;
             }
             let (observed, is_unspecified) = (&Reply::Null, false);
@@ -216,7 +230,8 @@ impl Search<'_> {
                     let expected = commands::receive(&mut evaluation, command);
                     let is_allowed = evaluation.is_unspecified
                         || expected.allows(reply?)
-                        || awaits_new_entries(command) && matches!(reply?, Reply::Array(_));
+                        || explains_awaited_entries(&mut evaluation, command, reply?)
+                            && self.overlaps_write(operation);
                     (!is_allowed).then_some((position, expected))
                 });
             let Evaluation { mut state, is_unspecified, .. } = evaluation;
@@ -238,12 +253,70 @@ impl Search<'_> {
         }
         Ok(if results.is_empty() { Err(mismatches) } else { Ok(results) })
     }
+
+    /// Returns whether a write to one of an operation's keys may have taken effect while it ran.
+    fn overlaps_write(&self, operation: &Operation) -> bool {
+        self.sent_before_end_of(operation).any(|other| {
+            other.writes
+                && other.ended_ns.is_none_or(|ended_ns| operation.sent_ns <= ended_ns)
+                && !other.keys.is_disjoint(&operation.keys)
+        })
+    }
+
+    /// Returns whether a sorted set may have members to purge. They move with it to any other key.
+    fn follows_range_removal(&self, operation: &Operation) -> bool {
+        let steps = self.sent_before_end_of(operation).flat_map(|other| &other.steps);
+        let mut commands = steps.flat_map(|(command, _)| executed(command));
+        commands.any(|command| {
+            info_of(&command).is_some_and(|info| RANGE_REMOVALS.contains(&info.name))
+        })
+    }
+
+    fn sent_before_end_of(&self, operation: &Operation) -> impl Iterator<Item = &Operation> {
+        let ended_ns = operation.ended_ns.unwrap_or(u64::MAX);
+        self.operations.iter().take_while(move |other| other.sent_ns <= ended_ns)
+    }
 }
 
-/// Such a read returns what another client adds while it waits, so no single moment explains its reply.
-fn awaits_new_entries(command: &[Vec<u8>]) -> bool {
-    let has = |word: &str| command.iter().any(|it| it.eq_ignore_ascii_case(word.as_bytes()));
-    command[0].eq_ignore_ascii_case(b"xread") && has("block") && has("$")
+/// A blocking `XREAD` replaces each `$` by an id when it begins, and reads later. Returns whether the reply
+/// is that of the later read, for the ids just below the returned entries.
+fn explains_awaited_entries(
+    evaluation: &mut Evaluation<'_>,
+    command: &Command,
+    reply: &Reply,
+) -> bool {
+    let position_of =
+        |word: &str| command.iter().position(|other| other.eq_ignore_ascii_case(word.as_bytes()));
+    let (Some(0), Some(_), Some(streams_at)) =
+        (position_of("xread"), position_of("block"), position_of("streams"))
+    else {
+        return false;
+    };
+
+    let mut resolved = command.clone();
+    let key_count = (command.len() - streams_at - 1) / 2;
+    let (keys, ids) = resolved[streams_at + 1..].split_at_mut(key_count);
+    for (key, id) in keys.iter().zip(ids).filter(|(_, id)| *id == b"$") {
+        if let Some(previous) = first_id_in(reply, key).and_then(Id::previous) {
+            *id = previous.to_string().into_bytes();
+        }
+    }
+    commands::receive(evaluation, &resolved).allows(reply)
+}
+
+/// Returns the lowest id that a reply to `XREAD` has for a key.
+fn first_id_in(reply: &Reply, key: &[u8]) -> Option<Id> {
+    fn elements(reply: &Reply) -> &[Reply] {
+        if let Reply::Array(elements) = reply { elements } else { &[] }
+    }
+
+    let first_id = |stream: &Reply| {
+        let [Reply::Bulk(name), entries] = elements(stream) else { return None };
+        let [Reply::Bulk(id), ..] = elements(elements(entries).first()?) else { return None };
+        let (ms, sequence) = str::from_utf8(id).ok()?.split_once('-')?;
+        (name == key).then_some(Id::new(ms.parse().ok()?, sequence.parse().ok()?))
+    };
+    elements(reply).iter().filter_map(first_id).min()
 }
 
 fn is_sorted_set(state: &State, key: &[u8]) -> bool {

@@ -34,11 +34,18 @@ fn reply_of(text: &str) -> Reply {
     match text {
         "OK" | "QUEUED" => Reply::Simple(text.to_owned()),
         "nil" => Reply::Null,
-        _ if text.starts_with('[') => {
-            Reply::Array(text[1..text.len() - 1].split_whitespace().map(reply_of).collect())
-        }
+        _ if text.starts_with('[') => list_of(&mut text[1..text.len() - 1].split_whitespace()),
         _ => text.parse().map_or(Reply::Bulk(text.trim_matches('\'').into()), Reply::Integer),
     }
+}
+
+/// The brackets of an inner list are words of their own.
+fn list_of(words: &mut std::str::SplitWhitespace<'_>) -> Reply {
+    let mut elements = Vec::new();
+    while let Some(word) = words.next().filter(|word| *word != "]") {
+        elements.push(if word == "[" { list_of(words) } else { reply_of(word) });
+    }
+    Reply::Array(elements)
 }
 
 fn passes(tolerance: Tolerance, lines: &[&str]) -> bool {
@@ -141,4 +148,27 @@ fn a_listing_has_each_key_that_existed_throughout_once() {
 fn the_unanswered_end_of_a_pipeline_does_not_reorder_its_beginning() {
     let pipeline = "1 0 9 MULTI -> OK; GET k -> QUEUED; EXEC -> [a]; WATCH k -> ?";
     assert!(is_linearizable(&[pipeline, "2 3 4 GET k -> nil", "2 5 6 SET k a -> OK"]));
+}
+
+#[test]
+fn a_read_of_new_entries_returns_only_those_that_were_added_while_it_waited() {
+    let read = |reply: &str| format!("1 2 8 XREAD BLOCK 10 STREAMS s $ -> {reply}");
+    let explains = |add: &str, reply| is_linearizable(&[add, &read(reply)]);
+    let entry = "[ [ s [ [ 5-0 [ f v ] ] ] ] ]";
+    assert!(explains("2 3 4 XADD s 5-0 f v -> 5-0", entry));
+    assert!(!explains("2 0 1 XADD s 5-0 f v -> 5-0", entry));
+    assert!(!explains("2 3 4 XADD s 5-0 f other -> 5-0", entry));
+    assert!(!explains("2 3 4 XADD s 6-0 f v -> 6-0", entry));
+    assert!(!explains("2 3 4 XADD s 5-0 f v -> 5-0", "[]"));
+}
+
+#[test]
+fn only_a_range_removal_lets_a_purge_abort_a_transaction() {
+    let tolerance = Tolerance { purges_sorted_sets: true, ..Tolerance::default() };
+    let may_abort_after = |removal| {
+        let watch = "2 4 5 WATCH z -> OK; MULTI -> OK; ZCARD z -> QUEUED; EXEC -> nil";
+        passes(tolerance, &["1 0 1 ZADD z 1 a 2 b -> 2", removal, watch])
+    };
+    assert!(may_abort_after("1 2 3 ZREMRANGEBYRANK z 0 0 -> 1"));
+    assert!(!may_abort_after("1 2 3 ZREM z a -> 1"));
 }
