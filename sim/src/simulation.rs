@@ -281,6 +281,8 @@ async fn run_phases(world: &Rc<World>) {
     named::start::<keyspaces::merging_types::Client>(world);
     named::start::<keyspaces::refills::Client>(world);
     named::start::<keyspaces::transfers::Client>(world);
+    named::start::<crate::workloads::swaps::Client>(world);
+    named::start::<crate::workloads::orderings::Client>(world);
     preparation::start(world);
     injector::start(world);
     simulated::sleep_true(world.plan.duration).await;

@@ -26,6 +26,8 @@ pub(crate) mod leases;
 pub(crate) mod named;
 pub mod operation;
 #[cfg(madsim)]
+pub(crate) mod orderings;
+#[cfg(madsim)]
 pub(crate) mod pubsub;
 #[cfg(madsim)]
 pub(crate) mod push_session;
@@ -36,6 +38,8 @@ pub(crate) mod redis_port;
 #[cfg(madsim)]
 pub(crate) mod replay;
 pub mod requests;
+#[cfg(madsim)]
+pub(crate) mod swaps;
 #[cfg(any(madsim, test))]
 pub(crate) mod tables;
 #[cfg(madsim)]

@@ -239,6 +239,12 @@ planted_bugs! {
     SilentLeaderAwaited => "node/silent-leader-awaited",
     /// A session keeps the long reply to a write only if that is a pop.
     LongReplyNotSaved => "node/long-reply-not-saved",
+    /// A coordinator's batch does not tell the pipelines of its members when it has read.
+    BatchedReadUnordered => "node/batched-read-unordered",
+    /// A read over all keys of a primary-replica keyspace does not wait for prepared transactions.
+    ListingPassesPrepared => "node/listing-passes-prepared",
+    /// A blocked client pops only from the key of its grant.
+    EarlierKeyPassedOver => "node/earlier-key-passed-over",
 }
 
 static PLANTED: [AtomicBool; PlantedBug::ALL.len()] = [const { AtomicBool::new(false) }; _];

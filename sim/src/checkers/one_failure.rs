@@ -4,9 +4,10 @@
 //! *protected* from the first fault that finds all of its copies complete.
 //!
 //! **Invariant.** Each shard of a protected cache keeps a copy on a healthy node, and no key is in doubt. A client
-//! of a healthy node gets a reply, and no error that a failure causes.
+//! of a healthy node gets a reply in time, and no error that a failure causes. Both ends of a broken link are healthy.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
 use evenkeel_core::placement::PlacementMap;
@@ -16,16 +17,17 @@ use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 
 use super::rules::host_of;
-use crate::environment::fault::{Fault, NodeIndex};
+use crate::environment::fault::{Fault, NodeIndex, PartitionKind};
 use crate::reports::text::{describe, word};
 use crate::scenarios::plan::NamedWorkload;
-use crate::scenarios::plan::one_failure::harm_of;
+use crate::scenarios::plan::one_failure::{breaks_one_link, harm_of};
 use crate::simulation::check_phase::CONNECT_TIMEOUT;
 use crate::simulation::{World, host_name};
 use crate::workloads::named::keyspaces::RANGES;
 
 /// The errors with which a node gives up a request.
-const FAILURES: [ErrorKind; 6] = [
+const FAILURES: [ErrorKind; 7] = [
+    ErrorKind::NoReplicas,
     ErrorKind::Timeout,
     ErrorKind::NoLeader,
     ErrorKind::TryAgain,
@@ -34,12 +36,30 @@ const FAILURES: [ErrorKind; 6] = [
     ErrorKind::Incomplete,
 ];
 
+/// The timeout that the manual advises for clients.
+const DELAY_MAX: Duration = Duration::from_secs(5);
+/// A broken link is relayed once an attempt to connect has timed out.
+const RELAY_DELAY_MAX: Duration = Duration::from_millis(3_500);
+/// During an outage, a node that has no replica of a shard may serve it this much later than another.
+const LAG_MAX: Duration = Duration::from_millis(1_100);
+
+/// The multi-master keyspace whose clients use the level `quorum`, and the commands of which it may repeat.
+const MULTI_MASTER_NAME: &str = "model-5";
+const READS: [&str; 8] =
+    ["GET", "MGET", "EXISTS", "HGET", "HGETALL", "SMEMBERS", "SCARD", "ZSCORE"];
+
 #[derive(Debug, Default)]
 pub(crate) struct OneFailure {
     /// `None` before the first fault and in the check phase.
     harmed: Option<NodeIndex>,
     /// The time by which its faults have ended and its links have recovered.
     harmed_until_ns: u64,
+    /// Its only fault is one broken link, so its own clients are covered too.
+    has_only_broken_link: bool,
+    /// The latest time in which it is down, paused or isolated.
+    outage_ns: Range<u64>,
+    /// When the first swap that was sent during that outage got its reply.
+    served_ns: Option<u64>,
     /// When each other node last stopped being the harmed one.
     recovered_ns: BTreeMap<NodeIndex, u64>,
     /// The numbers of the protected keyspaces, each with the map epoch from which it is protected.
@@ -58,7 +78,8 @@ impl OneFailure {
     /// Returns whether the promise covers a request.
     fn covers(&self, node: NodeIndex, keyspace: u8, sent_ns: u64) -> bool {
         let was_healthy = self.recovered_ns.get(&node).is_none_or(|ns| *ns <= sent_ns);
-        self.protects(keyspace) && self.harmed != Some(node) && was_healthy
+        let is_healthy = self.harmed != Some(node) || self.has_only_broken_link;
+        self.protects(keyspace) && is_healthy && was_healthy
     }
 }
 
@@ -76,22 +97,36 @@ pub(crate) fn admit(world: &World, fault: &Fault) -> Option<Fault> {
     let (rules, now_ns) = (world.rules.borrow(), simulated::now_ns());
     let (map, state) = (rules.map()?, &mut *world.one_failure.borrow_mut());
     let caches = map.catalog().keyspaces().iter().filter(|entry| is_promised(entry));
-    if harmed != Some(node) {
-        let is_recovered =
-            state.harmed_until_ns <= now_ns && caches.clone().all(|it| is_whole(world, map, it));
-        if !is_recovered {
-            return None;
-        }
+    let is_recovered =
+        state.harmed_until_ns <= now_ns && caches.clone().all(|it| is_whole(world, map, it));
+    if is_recovered {
         state.recovered_ns.extend(harmed.map(|former| (former, now_ns)));
-        state.harmed = Some(node);
+    } else if harmed != Some(node) {
+        return None;
+    }
+    state.harmed = Some(node);
+    state.has_only_broken_link = is_recovered && breaks_one_link(&fault);
+    if is_outage(&fault) {
+        state.outage_ns = now_ns..now_ns + lasts.as_nanos() as u64;
+        state.served_ns = None;
     }
     state.harmed_until_ns =
         state.harmed_until_ns.max(now_ns + (lasts + CONNECT_TIMEOUT).as_nanos() as u64);
     let whole = caches.filter(|entry| is_whole(world, map, entry)).map(|entry| entry.number);
-    for number in whole.chain([0, RANGES]) {
+    let multi_master = map.catalog().named(MULTI_MASTER_NAME).filter(|entry| 3 <= entry.replicas);
+    for number in whole.chain([0, RANGES]).chain(multi_master.map(|entry| entry.number)) {
         state.protected.entry(number).or_insert(map.epoch());
     }
     Some(fault)
+}
+
+fn is_outage(fault: &Fault) -> bool {
+    matches!(
+        fault,
+        Fault::Kill { .. }
+            | Fault::Pause { .. }
+            | Fault::Partition { cut: PartitionKind::Halves(_), .. }
+    )
 }
 
 /// Returns whether a keyspace is a cache that survives one failure. The `small` ones are altered at random.
@@ -178,14 +213,53 @@ pub(crate) struct Request<'a> {
 /// Fails the run if the promise covers a request that has failed.
 pub(crate) fn check_failed(world: &World, request: Request<'_>, result: &str) {
     let Request { node, keyspace, sent_ns, commands } = request;
-    if world.one_failure.borrow().covers(node, keyspace, sent_ns) && !commands.contains("EVENKEEL")
-    {
+    let is_covered = world.one_failure.borrow().covers(node, keyspace, sent_ns);
+    if is_covered && !commands.contains("EVENKEEL") && !may_write_remotely(world, request) {
         let sent = Duration::from_nanos(sent_ns);
         fail(
             world,
             format!("{} is healthy, but `{commands}`, sent at {sent:?}, {result}", host_name(node)),
         );
     }
+}
+
+/// Returns whether a pipeline may have another node make a multi-master write, which nobody can repeat.
+fn may_write_remotely(world: &World, request: Request<'_>) -> bool {
+    let rules = world.rules.borrow();
+    let entry = rules.map().and_then(|map| map.catalog().numbered(request.keyspace));
+    let is_partial = |entry: &KeyspaceEntry| usize::from(entry.replicas) < world.hosts.len();
+    let is_read = |command: &str| READS.contains(&command.split(' ').next().unwrap_or_default());
+    entry.is_some_and(|entry| entry.mode == Mode::MultiMaster && is_partial(entry))
+        && !request.commands.split("; ").all(is_read)
+}
+
+/// Checks the time that a swap in `default` has taken until now.
+pub(crate) fn check_delay(world: &World, node: NodeIndex, sent_ns: u64) {
+    let now_ns = simulated::now_ns();
+    let mut state = world.one_failure.borrow_mut();
+    if !state.covers(node, 0, sent_ns) {
+        return;
+    }
+
+    let is_in_outage = state.outage_ns.contains(&now_ns);
+    if is_in_outage && state.outage_ns.contains(&sent_ns) {
+        state.served_ns.get_or_insert(now_ns);
+    }
+    let served_ns = state.served_ns.filter(|_| is_in_outage);
+    let delay_max = if state.has_only_broken_link { RELAY_DELAY_MAX } else { DELAY_MAX };
+    drop(state);
+
+    let delay = Duration::from_nanos(now_ns - sent_ns);
+    let lag = served_ns.map(|served_ns| Duration::from_nanos(now_ns - served_ns.max(sent_ns)));
+    let fault = match lag {
+        _ if delay_max < delay => format!("has taken {delay:?}"),
+        Some(lag) if LAG_MAX < lag => {
+            format!("has waited {lag:?} while other nodes served the shard")
+        }
+        _ => return,
+    };
+    let sent = Duration::from_nanos(sent_ns);
+    fail(world, format!("{} is healthy, but a swap, sent at {sent:?}, {fault}", host_name(node)));
 }
 
 /// Must be called before the check phase isolates nodes.

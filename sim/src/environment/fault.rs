@@ -14,6 +14,9 @@ pub mod script;
 /// Index of a node, from 0. Index 0 is displayed as "node-1".
 pub type NodeIndex = usize;
 
+/// The latency from which a `Fault::SlowLink` is a one-way link.
+pub(crate) const BLOCKED: Duration = Duration::from_secs(3_600);
+
 /// How a node is killed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -190,7 +193,7 @@ pub enum Fault {
     Partition { cut: PartitionKind, lasts: Duration },
     /// Isolates nodes one at a time in this order, then reconnects them one at a time.
     Swizzle { order: Vec<NodeIndex>, lasts: Duration },
-    /// Adds latency to one direction between two nodes.
+    /// Adds latency to one direction between two nodes. From an hour on, that direction is blocked.
     SlowLink { from: NodeIndex, to: NodeIndex, latency: Duration, lasts: Duration },
     /// Isolates the leader of the first shard from its peers, but not from its clients.
     IsolateLeader { lasts: Duration },

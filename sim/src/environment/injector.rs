@@ -133,6 +133,10 @@ async fn inject_network(world: &Rc<World>, fault: Fault) {
             world.record_effect(Kind::IsolateLeader, blocked_count);
         }
         Fault::Swizzle { order, lasts } => swizzle(world, order, lasts).await,
+        Fault::SlowLink { from, to, latency, lasts } if super::fault::BLOCKED <= latency => {
+            let blocked_count = block_for(world, vec![(world.id(from), world.id(to))], lasts).await;
+            world.record_effect(Kind::SlowLink, blocked_count);
+        }
         Fault::SlowLink { from, to, latency, lasts } => {
             let (from, to) = (world.id(from), world.id(to));
             let more_us = latency.as_micros() as u64;

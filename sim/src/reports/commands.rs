@@ -59,6 +59,10 @@ impl Recorder {
         Recorder { node, keyspace: 0, level: String::new() }
     }
 
+    pub(crate) fn node(&self) -> NodeIndex {
+        self.node
+    }
+
     /// Returns the selected keyspace.
     pub(crate) fn keyspace(&self) -> u8 {
         self.keyspace

@@ -68,6 +68,17 @@ impl PushSession {
         Some(reply)
     }
 
+    /// Sends lines with inline commands, and returns a reply for each.
+    pub(super) async fn ask_each(&mut self, lines: &str) -> Option<Vec<Reply>> {
+        let sent = self.recorder.begin(lines.lines().map(|line| line.split(' ')));
+        let mut replies = vec![self.exchange(lines, 1).await?];
+        for _ in lines.lines().skip(1) {
+            replies.push(runtime::timeout(self.limit, self.receive()).await.ok()??);
+        }
+        self.recorder.end(sent, &replies);
+        Some(replies)
+    }
+
     /// Sends commands in a transaction if `form` is `multi`, and one whose key comes first in a script if it is
     /// `script`. Returns the last command's own reply, or the error of the whole.
     pub(super) async fn ask_as(&mut self, form: &str, lines: &str) -> Option<Reply> {
@@ -88,6 +99,10 @@ impl PushSession {
     /// Returns the keyspace that was last selected by a command of its own.
     pub(super) fn keyspace(&self) -> u8 {
         self.recorder.keyspace()
+    }
+
+    pub(super) fn node(&self) -> NodeIndex {
+        self.recorder.node()
     }
 
     async fn exchange(&mut self, lines: &str, count: usize) -> Option<Reply> {

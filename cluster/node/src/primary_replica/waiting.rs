@@ -5,6 +5,7 @@ use std::rc::Rc;
 
 use evenkeel_core::consensus::Micros;
 use evenkeel_core::placement::catalog::ShardId;
+use evenkeel_core::planted::PlantedBug;
 use evenkeel_core::probes::Probe;
 use tokio::sync::oneshot;
 
@@ -171,6 +172,8 @@ pub(super) fn keys_of_unlisted_writes(
         return Vec::new();
     }
     let mut keys = Vec::from_iter(keyspace.intents().first_keys(shard.shard));
-    keys.retain(|key| keyspace.locks().holder(*key).is_some());
+    keys.retain(|key| {
+        keyspace.locks().holder(*key).is_some() && !PlantedBug::ListingPassesPrepared.is_planted()
+    });
     keys
 }

@@ -166,7 +166,8 @@ impl Blocked<'_> {
     /// An earlier key may have got an element since it was queried, and has priority unless other clients have
     /// grants for its elements.
     async fn pop_granted(&self, index: usize, is_contended: bool) -> Step {
-        if let Some(command) = self.pop.up_to_key(index).filter(|_| !is_contended) {
+        let is_alone = is_contended || PlantedBug::EarlierKeyPassedOver.is_planted();
+        if let Some(command) = self.pop.up_to_key(index).filter(|_| !is_alone) {
             match self.try_pop(&command).await {
                 // A blocked client ignores a key that gets another type.
                 Err(error) if error.error_kind() == Some(ErrorKind::WrongType) => (),

@@ -111,11 +111,15 @@ pub enum NamedWorkload {
     Refills,
     /// Hashes are dumped and restored in parts, and sparse bitmaps are changed and copied.
     Transfers,
+    /// Writes with long replies, which `OneFailure` expects to be answered in time through each healthy node.
+    Swaps,
+    /// Pipelined reads across shards, listings and blocking pops race with the writes to their keys.
+    Orderings,
 }
 
 /// Each workload in the order of the variants, with its name and the numbers of its clients in a decision
 /// log. No main client has such a number.
-const TABLE: [(NamedWorkload, &str, Range<u32>); 43] = [
+const TABLE: [(NamedWorkload, &str, Range<u32>); 45] = [
     (NamedWorkload::Commands, "commands", 1_000..1_004),
     (NamedWorkload::ManyKeys, "many-keys", 1_010..1_011),
     (NamedWorkload::PrimaryReplica, "primary-replica", 1_020..1_025),
@@ -159,6 +163,8 @@ const TABLE: [(NamedWorkload, &str, Range<u32>); 43] = [
     (NamedWorkload::MergingTypes, "merging-types", 1_270..1_275),
     (NamedWorkload::Refills, "refills", 1_280..1_284),
     (NamedWorkload::Transfers, "transfers", 1_290..1_294),
+    (NamedWorkload::Swaps, "swaps", 1_300..1_306),
+    (NamedWorkload::Orderings, "orderings", 1_310..1_319),
 ];
 
 impl NamedWorkload {
@@ -214,9 +220,18 @@ impl NamedWorkload {
     #[cfg(madsim)]
     pub(crate) fn clients_times(self, knobs: &Knobs) -> u32 {
         use NamedWorkload::*;
-        let is_fixed =
-            [Eviction, ManyKeys, PubSub, RedisPort, Tracking, TypedClients, UntouchedKeys]
-                .contains(&self);
+        let is_fixed = [
+            Eviction,
+            ManyKeys,
+            Orderings,
+            PubSub,
+            RedisPort,
+            Swaps,
+            Tracking,
+            TypedClients,
+            UntouchedKeys,
+        ]
+        .contains(&self);
         knobs.setting(super::Setting::ClientsTimes).filter(|_| !is_fixed).unwrap_or(1) as u32
     }
 

@@ -50,7 +50,6 @@ impl CacheCoordinator {
         }
         if !written.others.is_empty() {
             stall_at(Probe::CommitDecided).await;
-            // The client waits for this, because `KEYS` and `DBSIZE` do not wait for locks.
             self.apply_intents(id, written, Some(order)).await;
         }
         Ok(true)

@@ -11,6 +11,7 @@ use std::rc::Rc;
 
 use evenkeel_core::consensus::ReplicaId;
 use evenkeel_core::placement::catalog::KeyspaceId;
+use evenkeel_core::planted::PlantedBug;
 use evenkeel_core::probes::Probe;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::error::ErrorKind;
@@ -163,7 +164,9 @@ impl Queues {
     fn record_reads(&self, batch: &[Member], starts: &[LogicalTime], reads: &[ReadInterval]) {
         self.batch_count.update(|count| count + 1);
         let server = ReplicaId(self.batch_count.get());
-        for (Member { caller, .. }, start) in batch.iter().zip(starts) {
+        let told_count =
+            if PlantedBug::BatchedReadUnordered.is_planted() { 1 } else { batch.len() };
+        for (Member { caller, .. }, start) in batch.iter().zip(starts).take(told_count) {
             let Some(parts) = &caller.parts else { continue };
             let remote_reply = Some((server, caller.order.tick()));
             let own = |read: &ReadInterval| ReadInterval {

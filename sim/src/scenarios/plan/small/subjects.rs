@@ -151,7 +151,10 @@ const NEEDS: &[(&str, &[Need])] = &[
     ),
     ("primary-replica/handover- primary-replica/saved-", &[Cause(Family::Terminations)]),
     ("primary-replica/batch", &[Cause(Family::Resets)]),
-    ("primary-replica/request-relayed tracking/peer- tracking/subs", &[Cause(Family::Pairs)]),
+    (
+        "consensus/link- primary-replica/request-relayed tracking/peer- tracking/subs",
+        &[Cause(Family::Pairs)],
+    ),
     ("multi-master/move- multi-master/keys-handed- multi-master/layout-", DRAINS),
     ("multi-master/actor-", &[Cause(Family::Wipes)]),
     (
