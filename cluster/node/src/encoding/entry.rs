@@ -156,6 +156,13 @@ pub(crate) struct RequestId {
     pub(crate) acknowledged_below: u64,
 }
 
+impl RequestId {
+    /// Returns the part that all attempts of a write share.
+    pub(crate) fn identity(self) -> (u64, u64) {
+        (self.session, self.sequence)
+    }
+}
+
 impl WriteContext<'_> {
     pub(crate) fn encode(&self) -> Vec<u8> {
         let count = self.conditions.clone().count();

@@ -48,7 +48,9 @@ impl Leader {
         group: &mut Group,
         request: &Request,
     ) -> Option<Attempt<LogIndex>> {
-        match group.large_write.take_if(|write| write.request_id == request.request_id) {
+        match group.large_write.take_if(|write| {
+            write.request_id.map(RequestId::identity) == request.request_id.map(RequestId::identity)
+        }) {
             Some(write) => Some(self.propose_large_write(group, request, write.evaluated)),
             None => group.has_large_write().then(|| wait_for_entries(group)),
         }

@@ -560,6 +560,10 @@ impl ShardCall for GroupCall {
             0 => runtime::sleep(RETRY_PAUSE).await,
             _ => Box::pin(self.client.groups.wait_for_election(RETRY_PAUSE)).await,
         }
+
+        if let Some(request_id) = &mut self.request.request_id {
+            self.client.client_sessions.borrow_mut().get_mut(self.request.group).renew(request_id);
+        }
     }
 
     fn timeout_error(&self) -> Reply {

@@ -59,6 +59,15 @@ impl ClientSession {
         Some(RequestId { session, sequence, acknowledged_below })
     }
 
+    /// Lets the retry of a write acknowledge the replies that have arrived since its first attempt. The
+    /// group may have refused it because it keeps too many of them.
+    pub(crate) fn renew(&self, request_id: &mut RequestId) {
+        if request_id.session == self.window_session {
+            request_id.acknowledged_below = self.window_start();
+            debug_assert!(request_id.acknowledged_below <= request_id.sequence);
+        }
+    }
+
     /// Marks a write as complete: it has its reply or will not be retried.
     pub(crate) fn complete(&mut self, request_id: RequestId) {
         self.in_flight -= 1;
