@@ -1,4 +1,4 @@
-about: A node misses a FLUSHALL while it is stopped, and returns with a disk tier that has the flushed keys.
+about: A stopped node misses a FLUSHALL, and returns with the flushed keys in its disk tier.
 nodes: 3
 lasts: 1s
 clients: 1

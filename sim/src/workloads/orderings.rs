@@ -128,10 +128,11 @@ impl Client {
             return Some(());
         }
 
-        // The first list can have this element only from a copy before the pop.
+        // The first list can have this element only from a copy before the pop. After a fault, it may have
+        // been granted to a former connection.
         let number = number_of(popped.last()?)?;
         let position = session.ask(&format!("LPOS {first} {number}"), 1).await?;
-        if matches!(position, Reply::Integer(_)) {
+        if matches!(position, Reply::Integer(_)) && world.plan.faults.is_empty() {
             Client::fail(world, format!("`BLPOP` passes over {first}, which has element {number}"));
         }
         self.checked_count += 1;

@@ -12,7 +12,7 @@ use self::Need::{
 };
 use super::super::NamedWorkload::{
     Bank, CachedBank, Capacity, Commands, DurableLeases, Eviction, Gossip, Leases, MergingTypes,
-    MultiMaster, MultiMasterCommands, PaxosCommands, PaxosKeyspaces, PrimaryReplica,
+    MultiMaster, MultiMasterCommands, Orderings, PaxosCommands, PaxosKeyspaces, PrimaryReplica,
     PrimaryReplicaCommands, PubSub, Queues, Raft, Rebalancer, RedisPort, Refills, Splits, Tracking,
     Transfers, TypedClients, Zones,
 };
@@ -94,7 +94,11 @@ const SUBJECTS: &[Subject] = &[
     durable(3, "tracking/ consensus/", &[Workload(Tracking), Shards]),
     durable(5, "leases/", &[Workload(Leases), Workload(DurableLeases), Shards]),
     durable(5, "eviction/", &[Workload(Eviction)]),
-    durable(5, "consensus/ storage/", &[Workload(Refills), Sometimes(2, &Workload(Commands))]),
+    durable(
+        5,
+        "consensus/ storage/",
+        &[Workload(Refills), Sometimes(2, &Workload(Commands)), Sometimes(2, &Workload(Orderings))],
+    ),
     durable(5, "consensus/ storage/", &[Workload(Transfers), SmallSteps]),
     durable(3, "rebalancer/", &[Workload(PaxosKeyspaces), Shards]),
     cached(3, "primary-replica/ rebalancer/", &[Workload(PrimaryReplica), TYPED, REDIRECT]),
