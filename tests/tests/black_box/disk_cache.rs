@@ -91,7 +91,8 @@ fn the_databases_stop_evicting_with_database_0_unless_they_were_altered() {
     for command in [&["status"][..], &["keyspace", "list"]] {
         let output = run(&[command, &["--address", &address]].concat());
         let output = String::from_utf8_lossy(&output.out);
-        let row_of = |name| output.lines().find(|row| row.split(' ').any(|cell| cell == name));
+        let is_row_of = |row: &str, name| row.split_whitespace().take(2).any(|cell| cell == name);
+        let row_of = |name| output.lines().find(|row| is_row_of(row, name));
         let purposes =
             [("default", "store"), ("shared", "cache in memory"), ("default-9", "cache on disk")];
         for (name, purpose) in purposes {
@@ -119,7 +120,7 @@ fn the_databases_stop_evicting_with_database_0_unless_they_were_altered() {
 #[ignore = "ci"]
 fn a_store_does_not_become_a_cache_with_another_keyspace_or_by_a_flag() {
     let temp = TempDir::new();
-    let store = Cluster::start_small(&temp.path, 1);
+    let store = Cluster::start_with(&temp.path, 1, &["--set", "cluster.shards=2"]);
     check(&mut store.connect(1), "EVENKEEL KEYSPACE ALTER default WHEN-FULL evict", "OK");
     let client = &mut Resp::connect(store.redis_port_of(1)).unwrap();
     check(client, "SELECT 3", "OK");

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use crate::binary::{Process, TempDir, any_file_contains, evenkeel, incompressible, run, signal};
 use crate::bulk_work::member;
-use crate::cluster::{Cluster, SMALL_CLUSTER, free_ports, wait_until};
+use crate::cluster::{Cluster, SMALL_CLUSTER, free_ports};
 use crate::resp::{Reply, Resp, check, words};
 use crate::serve::{serve, wait_until_serving};
 use crate::upgrade::restart;
@@ -234,10 +234,7 @@ fn a_node_does_not_wait_to_hand_over_groups_that_have_no_other_voter() {
     let cluster = Cluster::start_small(&temp.path, 3);
     let create = "EVENKEEL KEYSPACE CREATE carts REPLICATION multi-master SHARDS 1";
     check(&mut cluster.connect(1), create, "OK");
-    let client = &mut cluster.connect(2);
-    wait_until("the keyspace serves", || {
-        words(client.ask("SELECT carts")) == "OK" && words(client.ask("SET cart 1")) == "OK"
-    });
+    check(&mut crate::pipelines::connect(&cluster, 2, "carts"), "SET cart 1", "OK");
 
     let _node = restart(&cluster, 2, evenkeel());
     let log = fs::read_to_string(cluster.config_of(2).with_file_name("log")).unwrap();

@@ -36,6 +36,18 @@ fn all_messages_round_trip_when_received_byte_by_byte() {
 }
 
 #[test]
+fn a_relay_frame_round_trips_and_is_no_ordinary_message() {
+    let relay = relay::Relay { from: "node-1".into(), to: "node-2".into(), ..Default::default() };
+    let mut frame = BytesMut::new();
+    relay.encode_frame(&mut frame).unwrap();
+
+    assert!(matches!(decode(&mut frame.clone()), Err(PeerError::Kind { found: 36 })));
+    assert!(
+        matches!(decode_any(&mut frame), Ok(Some(AnyMessage::Relay(found))) if *found == relay)
+    );
+}
+
+#[test]
 fn every_bit_flip_is_detected() {
     for message in samples() {
         let good = framed(&message);
