@@ -6,6 +6,8 @@ think: 200ms
 objects: [register]
 workloads: [tracking]
 knobs: { shard_count: 4 }
+# From version 6 on, a relay ends the silence.
+settings: { cluster_version: 5 }
 faults:
   - at: 2s
     fault: { partition: { cut: { pair: [node-1, node-2] }, lasts: 10s } }
