@@ -246,7 +246,10 @@ pub(crate) fn check_delay(world: &World, node: NodeIndex, sent_ns: u64) {
         state.served_ns.get_or_insert(now_ns);
     }
     let served_ns = state.served_ns.filter(|_| is_in_outage);
-    let delay_max = if state.has_only_broken_link { RELAY_DELAY_MAX } else { DELAY_MAX };
+    // Each lost answer adds a reply timeout.
+    let awaits_relay =
+        state.has_only_broken_link && !world.plan.knobs.has_point("node/answer-lost");
+    let delay_max = if awaits_relay { RELAY_DELAY_MAX } else { DELAY_MAX };
     drop(state);
 
     let delay = Duration::from_nanos(now_ns - sent_ns);

@@ -65,7 +65,6 @@ const ALLOWANCES: &[(Allowance, &str)] = &[
     (Fixed(1), "::SettingsTable ::WarmRestartOptions ::NodeConfig ::PeerSecurity ::Authenticator"),
     (Fixed(1), "::FirewallOptions ::Acceptors ::RunInfo ::RequestMetrics ::SlowLog ::Watchdog"),
     (Fixed(1), "topology::Cache"),
-    (PerKeyspace(1), "MemoryPool.old_accesses"),
     (PerShard(1), "::KeySamples ::Bounds Placement.colocations"),
     (PerMember(1), "peer_health::Report report_gossip::Report"),
     (PerMember(4), "ConditionTracker.tracked"),
@@ -74,6 +73,7 @@ const ALLOWANCES: &[(Allowance, &str)] = &[
     // Caches that only a new entry shortens.
     (Fixed(65_536), "Pool.places Pool.shares Share.sources Firewall.addresses"),
     (PerKeyspace(256), "Calls.recent_writes"),
+    (Fixed(256), "MemoryPool.old_accesses"),
     (PerShard(256), "Locks.released"),
     (PerShard(1_024), "Sessions.sessions"),
     // The backups of the last minute, and their snapshots.
@@ -86,9 +86,8 @@ const ALLOWANCES: &[(Allowance, &str)] = &[
     // Half-open connections stay, because the simulated network has no TCP keepalive.
     (PerMember(16), "transport/listener.rs"),
     // The retained log, and the tasks that serve deadlines.
-    (PerSegment(4_096), "EntryLocations.locations"),
+    (PerSegment(4_096), "EntryLocations.locations Uncommitted.groups"),
     (PerShard(64), "EntryLocations.terms"),
-    (PerShard(4), "Uncommitted.groups"),
     (Fixed(8), "src/deadlines.rs"),
 ];
 

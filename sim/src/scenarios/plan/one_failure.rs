@@ -112,6 +112,8 @@ fn add_broken_link(plan: &mut Plan, random: &mut Random) {
 fn add_outage(plan: &mut Plan, random: &mut Random) {
     plan.node_count = plan.node_count.max(*random.pick(&[4, 5, 5, 7]));
     plan.clocks.resize(plan.node_count, (0, 0));
+    // That point leaves room for the sessions of only six nodes.
+    plan.knobs.buggify_points_mut().retain(|point| point != "node/few-sessions");
     let fault = match random.below(3) {
         0 => Fault::KillLeader { death: KillMode::Process, down: OUTAGE },
         1 => Fault::PauseLeader { lasts: OUTAGE },
