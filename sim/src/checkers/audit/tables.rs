@@ -9,7 +9,9 @@ use std::time::Duration;
 use evenkeel_core::placement::catalog::{KeyspaceId, ShardId};
 use evenkeel_runtime::simulated;
 
-use self::Allowance::{Fixed, PerKeyspace, PerMember, PerMemberAndShard, PerSegment, PerShard};
+use self::Allowance::{
+    Fixed, PerKeyspace, PerMember, PerMemberAndShard, PerRecord, PerSegment, PerShard,
+};
 use crate::environment::fault::NodeIndex;
 use crate::reports::text::word;
 use crate::simulation::{World, host_name};
@@ -19,6 +21,8 @@ use crate::workloads::commands::clock_error_ms;
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(70);
 /// A prime number of milliseconds, so that no periodic task runs at every poll.
 const POLL_INTERVAL: Duration = Duration::from_millis(499);
+/// No log entry takes fewer bytes, with its record's header.
+const ENTRY_SIZE_MIN: usize = 32;
 
 /// How far a table may grow for good.
 #[derive(Clone, Copy)]
@@ -32,6 +36,8 @@ enum Allowance {
     PerKeyspace(usize),
     /// By this many elements for each segment of the log.
     PerSegment(usize),
+    /// By one element for each record that the log's segments can hold.
+    PerRecord,
     /// By this many elements, which is usually a constant of the product.
     Fixed(usize),
 }
@@ -86,7 +92,7 @@ const ALLOWANCES: &[(Allowance, &str)] = &[
     // Half-open connections stay, because the simulated network has no TCP keepalive.
     (PerMember(16), "transport/listener.rs"),
     // The retained log, and the tasks that serve deadlines.
-    (PerSegment(4_096), "EntryLocations.locations Uncommitted.groups"),
+    (PerRecord, "EntryLocations.locations Uncommitted.groups"),
     (PerShard(64), "EntryLocations.terms"),
     (Fixed(8), "src/deadlines.rs"),
 ];
@@ -167,6 +173,9 @@ fn excess(world: &World, node: NodeIndex) -> BTreeMap<&'static str, String> {
             Some(PerMemberAndShard(count)) => count * member_count * shard_count,
             Some(PerKeyspace(count)) => count * keyspace_count,
             Some(PerSegment(count)) => count * segment_count,
+            Some(PerRecord) => {
+                segment_count * world.plan.knobs.segment_size as usize / ENTRY_SIZE_MIN
+            }
             Some(Fixed(count)) => count,
             // Each replica of a cached key lets it expire by its own clock.
             None if name.ends_with("LocalCache.store") && has_far_clock => return None,
