@@ -161,6 +161,8 @@ fn excess(world: &World, node: NodeIndex) -> BTreeMap<&'static str, String> {
     let shard_count: usize = running.keyspaces().iter().map(|it| it.shards.len().max(1)).sum();
     let keyspace_count = running.keyspaces().len();
     let segment_count = running.status().log_segments as usize;
+    // With a knob of 0, the node derives small segments from the size of its log.
+    let segment_size = (world.plan.knobs.segment_size as usize).max(128 << 10);
     let member_count: usize = world.hosts.iter().map(|host| host.disk_count.get()).sum();
     let initial = world.initial_sizes.borrow();
     let has_far_clock = RELEASE_TIMEOUT / 4 < Duration::from_millis(clock_error_ms(&world.plan));
@@ -173,9 +175,7 @@ fn excess(world: &World, node: NodeIndex) -> BTreeMap<&'static str, String> {
             Some(PerMemberAndShard(count)) => count * member_count * shard_count,
             Some(PerKeyspace(count)) => count * keyspace_count,
             Some(PerSegment(count)) => count * segment_count,
-            Some(PerRecord) => {
-                segment_count * world.plan.knobs.segment_size as usize / ENTRY_SIZE_MIN
-            }
+            Some(PerRecord) => segment_count * segment_size / ENTRY_SIZE_MIN,
             Some(Fixed(count)) => count,
             // Each replica of a cached key lets it expire by its own clock.
             None if name.ends_with("LocalCache.store") && has_far_clock => return None,
