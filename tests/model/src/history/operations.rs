@@ -10,6 +10,8 @@ use crate::{Command, Interval, Reply, Time, script};
 /// The commands that are split by shard, with the number of words for each key.
 const SPLIT: [(&str, usize); 6] =
     [("mget", 1), ("mset", 2), ("del", 1), ("unlink", 1), ("exists", 1), ("touch", 1)];
+/// The blocking pops that take several keys. They try keys in different hash slots one after the other.
+const BLOCKING_POPS: [&str; 6] = ["blpop", "brpop", "bzpopmin", "bzpopmax", "blmpop", "bzmpop"];
 /// The model takes a part of the effect of these from their replies.
 const CHOSEN_BY_SERVER: [&str; 7] =
     ["spop", "incrbyfloat", "hincrbyfloat", "hexpire", "hpexpire", "hexpireat", "hpexpireat"];
@@ -152,6 +154,9 @@ impl Operation {
             return self.parts_of_listing(history, command, outcome);
         }
         let tags = BTreeSet::from_iter(self.keys.iter().map(|key| hash_tag(key, tolerance)));
+        if 1 < tags.len() && BLOCKING_POPS.contains(&name_of(command)) {
+            return self.parts_of_blocking_pop(command, outcome).unwrap_or_else(|| vec![self]);
+        }
         let width =
             SPLIT.iter().find(|(name, _)| *name == name_of(command)).map(|(_, width)| *width);
         let is_valid = |width: &usize| (command.len() - 1).is_multiple_of(*width);
@@ -170,6 +175,42 @@ impl Operation {
             Operation { steps, keys: [words[0].clone()].into(), after: Vec::new(), ..self }
         };
         command[1..].chunks(width).enumerate().map(part).collect()
+    }
+
+    /// Returns a pop for each key up to the one in the reply. All but the last have found nothing.
+    fn parts_of_blocking_pop(
+        &self,
+        command: &Command,
+        outcome: &Outcome,
+    ) -> Option<Vec<Operation>> {
+        let has_count = name_of(command).ends_with("mpop");
+        let keys = if has_count {
+            let count: usize = str::from_utf8(command.get(2)?).ok()?.parse().ok()?;
+            command[3..].get(..count)?
+        } else {
+            &command[1..command.len() - 1]
+        };
+        let tried_count = match outcome {
+            Outcome::Replied(Reply::Null) => keys.len(),
+            Outcome::Replied(Reply::Array(reply)) => {
+                let popped = reply.first()?.as_bulk()?;
+                1 + keys.iter().position(|key| key == popped)?
+            }
+            _ => return None,
+        };
+
+        let part = |(index, key): (usize, &Vec<u8>)| {
+            let words = if has_count {
+                [&command[..2], &[b"1".to_vec(), key.clone()], &command[3 + keys.len()..]].concat()
+            } else {
+                [&command[..1], std::slice::from_ref(key), &command[1 + keys.len()..]].concat()
+            };
+            let is_last = index + 1 == tried_count;
+            let outcome = if is_last { outcome.clone() } else { Outcome::Replied(Reply::Null) };
+            let steps = vec![(words, outcome)];
+            Operation { steps, keys: [key.clone()].into(), after: Vec::new(), ..*self }
+        };
+        Some(keys[..tried_count].iter().enumerate().map(part).collect())
     }
 
     /// Returns an `EXISTS` for each key if the command is one of `LISTINGS`. Other commands over all keys

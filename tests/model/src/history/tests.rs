@@ -100,6 +100,21 @@ fn transactions_and_scripts_are_atomic_and_a_plain_mset_only_for_one_hash_tag() 
 }
 
 #[test]
+fn a_blocking_pop_passes_over_a_key_of_another_hash_slot_only_if_that_was_empty() {
+    let is_allowed = |[a, b]: [&str; 2], pushed_ms: u64| {
+        let push = format!("1 {pushed_ms} {pushed_ms} script: RPUSH {a} x, RPUSH {b} y -> [1 1]");
+        let pops = [
+            format!("2 2 9 BLPOP {a} {b} 1 -> [{b} y]"),
+            format!("2 2 9 BLMPOP 1 2 {a} {b} LEFT -> [{b} [ y ]]"),
+        ];
+        pops.map(|pop| is_linearizable(&[&push, &pop]))
+    };
+    assert_eq!(is_allowed(["a", "b"], 5), [true; 2]);
+    assert_eq!(is_allowed(["a", "b"], 1), [false; 2]);
+    assert_eq!(is_allowed(["{t}a", "{t}b"], 5), [false; 2]);
+}
+
+#[test]
 fn a_write_of_another_client_aborts_a_transaction_that_watches_its_key() {
     let with = |exec: &str| {
         let watcher =
