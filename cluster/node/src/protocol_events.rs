@@ -60,6 +60,8 @@ pub enum ProtocolEvent<'a> {
     SuccessorProposed(ShardId, usize),
     /// The node deletes a key because it does not know the outcome of a transaction.
     KeyInDoubt(&'a [u8]),
+    /// For the same reason, a stopping node leaves a key out of its saved copy of a shard.
+    KeyNotSaved(ShardId, &'a [u8]),
     /// An event for a key of a multi-master keyspace.
     Versions(KeyspaceId, &'a [u8], VersionEvent<'a>),
     RebalancerPlanned(&'a PlacementMap, &'a Observed, &'a Step),

@@ -11,7 +11,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use evenkeel_core::placement::PlacementMap;
-use evenkeel_core::placement::catalog::{Acks, KeyspaceEntry, Mode};
+use evenkeel_core::placement::catalog::{Acks, KeyspaceEntry, Mode, ShardId};
 use evenkeel_runtime::simulated;
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
@@ -192,6 +192,20 @@ pub(crate) fn check_key_in_doubt(world: &World, key: &[u8]) {
     if state.harmed.is_some() && are_protected {
         fail(world, format!("a transaction has left {} in doubt", word(key)));
     }
+}
+
+/// Returns whether `node` is the harmed one, and a healthy node is the primary of a protected shard. No client
+/// may then notice what `node` leaves out of its saved copy.
+pub(crate) fn has_primary_elsewhere(world: &World, shard: ShardId, node: NodeIndex) -> bool {
+    let state = world.one_failure.borrow();
+    let rules = world.rules.borrow();
+    let Some(map) = rules.map() else { return false };
+
+    let is_protected =
+        map.catalog().get(shard.keyspace).is_some_and(|it| state.protects(it.number));
+    let primary = map.catalog().shard(shard).and_then(|shard| shard.primary.as_ref());
+    let is_elsewhere = primary.is_some_and(|primary| host_of(map, primary.node) != Some(node));
+    state.harmed == Some(node) && is_protected && is_elsewhere
 }
 
 /// Checks the replies to a pipeline.

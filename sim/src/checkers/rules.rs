@@ -56,6 +56,12 @@ pub(crate) fn on_event(event: &ProtocolEvent<'_>) {
     if let ProtocolEvent::KeyInDoubt(key) = event {
         one_failure::check_key_in_doubt(world, key);
         return crate::workloads::keyspaces::losses::excuse(world, key);
+    } else if let ProtocolEvent::KeyNotSaved(shard, key) = event {
+        if !one_failure::has_primary_elsewhere(world, *shard, node) {
+            one_failure::check_key_in_doubt(world, key);
+            crate::workloads::keyspaces::losses::excuse(world, key);
+        }
+        return;
     } else if let ProtocolEvent::MapChanged(map) = event {
         one_failure::check_map(world, map);
     }

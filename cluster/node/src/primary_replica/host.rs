@@ -106,8 +106,9 @@ impl Host {
         for keyspace in self.keyspaces.borrow().values() {
             for key in keyspace.intents().written_keys() {
                 let slot = slots::slot(&key);
-                if saved.copies.contains_key(&keyspace.shard_of(slot)) {
-                    ProtocolEvent::KeyInDoubt(&key).emit();
+                let shard = keyspace.shard_of(slot);
+                if saved.copies.contains_key(&shard) {
+                    ProtocolEvent::KeyNotSaved(shard, &key).emit();
                 }
                 keyspace.cache().store_mut().remove(slot, &key);
             }
