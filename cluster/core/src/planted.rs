@@ -85,6 +85,10 @@ planted_bugs! {
     RunRepeated => "node/run-repeated",
     /// `HGETALL` and `HSCAN` return an expired field until it is purged.
     ExpiredFieldListed => "node/expired-field-listed",
+    /// A transaction across shards commits although a field that it has read has expired since.
+    FieldExpiryNotValidated => "node/field-expiry-not-validated",
+    /// A transaction across shards waits for younger ones however old it is.
+    OldTransactionWaits => "node/old-transaction-waits",
     /// A write that changes nothing, such as `DEL` of an absent key, does not end the key's lease.
     NoOpKeepsLease => "node/no-op-keeps-lease",
     /// A node that gets a shard back accepts the fills for its earlier leases.

@@ -1,8 +1,8 @@
-//! The `orderings` workload: three races between a write and a read of several keys, which random commands
+//! The `orderings` workload: four races between a write and a read of several keys, which random commands
 //! meet only rarely.
 //!
 //! **Invariant.** No read returns a state older than one that its connection has seen. A blocked client pops
-//! from the first of its keys that has an element.
+//! from the first of its keys that has an element. A field that was seen as expired does not return.
 
 use std::time::Duration;
 
@@ -17,16 +17,20 @@ use crate::scenarios::plan::NamedWorkload;
 use crate::simulation::World;
 
 /// The step of each client.
-const ROLES: [&str; 9] =
-    ["raise", "raise", "unite", "unite", "insert", "list", "list", "push", "pop"];
+const ROLES: [&str; 11] =
+    ["raise", "raise", "unite", "unite", "insert", "list", "list", "push", "pop", "renew", "poll"];
 /// The number of pairs of reads in a pipeline.
 const PAIR_COUNT: usize = 4;
+const POLL_COUNT: usize = 8;
+const FIELD_TTL: Duration = Duration::from_millis(40);
 
 pub(crate) struct Client {
     role: &'static str,
     /// Makes the names of rows and the pushed elements unique.
     step_count: u64,
     checked_count: u64,
+    /// The last value that `poll` has read, and whether the field has been absent since.
+    polled: (Option<u64>, bool),
 }
 
 impl NamedClient for Client {
@@ -34,7 +38,12 @@ impl NamedClient for Client {
     const THINK_US: u64 = 10_000;
 
     fn new(_: &World, index: u32) -> Client {
-        Client { role: ROLES[index as usize], step_count: 0, checked_count: 0 }
+        Client {
+            role: ROLES[index as usize],
+            step_count: 0,
+            checked_count: 0,
+            polled: (None, false),
+        }
     }
 
     fn greeting(&self) -> Vec<String> {
@@ -58,6 +67,8 @@ impl NamedClient for Client {
             "insert" => self.insert(world, session).await,
             "list" => self.list(world, session).await,
             "push" => self.push(session, pause_us).await,
+            "renew" => self.renew(session, pause_us).await,
+            "poll" => self.poll(world, session).await,
             _ => self.pop(world, session).await,
         }
     }
@@ -116,6 +127,43 @@ impl Client {
 
         // The other client is blocked again after this time.
         runtime::sleep(Duration::from_millis(100)).await;
+        Some(())
+    }
+
+    /// Removes the TTL of a field just before it ends, in a transaction across shards.
+    async fn renew(&self, session: &mut PushSession, pause_us: u64) -> Option<()> {
+        let number = self.step_count;
+        let ttl_ms = FIELD_TTL.as_millis();
+        session.ask(&format!("HSETEX {PREFIX}fields PX {ttl_ms} FIELDS 1 f {number}"), 1).await?;
+        runtime::sleep(FIELD_TTL.saturating_sub(Duration::from_micros(4 * pause_us))).await;
+
+        let renewal = format!("HPERSIST {PREFIX}fields FIELDS 1 f");
+        let writes = format!("{renewal}\nSET {PREFIX}renewed:1 1\nSET {PREFIX}renewed:2 1");
+        session.ask_as("multi", &writes).await?;
+        runtime::sleep(FIELD_TTL / 4).await;
+        Some(())
+    }
+
+    /// Reads that field for a few round trips.
+    async fn poll(&mut self, world: &World, session: &mut PushSession) -> Option<()> {
+        for _ in 0..POLL_COUNT {
+            let reply = session.ask(&format!("HGET {PREFIX}fields f"), 1).await?;
+            if reply == Reply::Null {
+                self.polled.1 = true;
+                continue;
+            }
+
+            // A fault may set the clocks back.
+            let number = number_of(&reply)?;
+            if self.polled == (Some(number), true) && world.plan.faults.is_empty() {
+                Client::fail(
+                    world,
+                    format!("the field with the value {number} returns after its expiry"),
+                );
+            }
+            self.polled = (Some(number), false);
+            self.checked_count += 1;
+        }
         Some(())
     }
 

@@ -7,13 +7,14 @@ use std::time::Duration;
 
 use evenkeel_core::placement::slots;
 use evenkeel_core::probes::Probe;
+use evenkeel_engine::store::Store;
 use tokio::sync::oneshot;
 
-use crate::context::now;
+use crate::context::{NodeContext, now};
 use crate::encoding::transaction::{Event, Record};
 use crate::replication::evaluate::Evaluated;
 use crate::replication::group::Group;
-use crate::replication::locks::Need;
+use crate::replication::locks::{Need, Reservation};
 use crate::task::range::RangeTask;
 use crate::task::step::{Action, Step};
 use crate::task::{Request, Task};
@@ -23,6 +24,10 @@ type Wait = oneshot::Receiver<()>;
 
 /// See `Group::wait`.
 const WAIT_COUNT_MAX: u32 = 3;
+
+/// A transaction of this age takes the reservations of younger ones. Otherwise one that needs many contended
+/// keys could lose its first reservations again and again before it has the last.
+const DISPLACING_AGE_US: u64 = 1_000_000;
 
 /// Upper limit of `lock_timeout`.
 const LOCK_TIMEOUT_MAX: Duration = Duration::from_secs(2);
@@ -68,13 +73,12 @@ impl Group {
     pub(super) fn wait_for_locks(
         &mut self,
         request: &Request,
+        store: &Store,
         wait_count: u32,
-        timeout: Duration,
+        context: &NodeContext,
     ) -> Option<Wait> {
         match &request.task {
-            Task::Step(step) => {
-                self.begin_step(step, wait_count, lock_timeout(timeout).as_micros() as u64)
-            }
+            Task::Step(step) => self.begin_step(step, store, wait_count, context),
             _ => self.wait(self.need_of(request)?, wait_count),
         }
     }
@@ -120,19 +124,37 @@ impl Group {
     fn begin_step(
         &mut self,
         Step { id, action }: &Step,
+        store: &Store,
         wait_count: u32,
-        timeout_us: u64,
+        context: &NodeContext,
     ) -> Option<Wait> {
         let applied = &self.machine.transactions;
+        let timeout_us = lock_timeout(context.config().request_timeout).as_micros() as u64;
         let unapplied = match action.as_ref()? {
             Action::Read(read) => {
                 let slots = || read.keys.iter().map(|key| slots::slot(key));
-                let reserve =
-                    || self.locks.reserve(applied, *id, slots().collect(), now().0 + timeout_us);
+                let reserve = || {
+                    let age_ms = read.begun_ms.map_or(0, |ms| context.wall_ms().saturating_sub(ms));
+                    let displaces_us =
+                        (now().0 + DISPLACING_AGE_US).saturating_sub(age_ms.saturating_mul(1000));
+                    let reservation =
+                        Reservation { holder: *id, displaces_us, until_us: now().0 + timeout_us };
+                    self.locks.reserve(applied, reservation, slots().collect())
+                };
                 if let Some(need) = read.reserves.then(reserve).flatten() {
                     return Some(self.locks.wait(need));
-                } else if let Some(need) = slots().find_map(|it| self.unmet(Need::Read(it))) {
+                }
+                let mut foreign = slots().filter(|slot| !self.locks.has_read_block(*id, *slot));
+                if let Some(need) = foreign.find_map(|slot| self.unmet(Need::Read(slot))) {
                     return self.wait(need, wait_count);
+                }
+                // A coordinator that wants no values reads its keys with ordinary commands, which must not wait.
+                if read.reserves && read.value_bytes_max != 0 {
+                    for (key, slot) in read.keys.iter().zip(slots()) {
+                        if store.value_type(slot, key).has_timer() {
+                            self.locks.block_reads(*id, slot);
+                        }
+                    }
                 }
                 // A transaction that changes nothing must not precede a fill whose lease it should end.
                 let awaited = read.keys.iter().filter(|_| read.reserves || read.ends_leases);

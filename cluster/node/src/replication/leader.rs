@@ -178,11 +178,13 @@ impl Leader {
         } else if request.is_batch && !self.admits_batch(group, request) {
             return self.decline_batch(group, request);
         }
-        match group.wait_for_locks(
+        let wait = group.wait_for_locks(
             request,
+            &self.storage.store_of(group.number),
             state.wait_count.get(),
-            self.context.config().request_timeout,
-        ) {
+            &self.context,
+        );
+        match wait {
             Some(wait) => state.await_lock(wait),
             None => self.serve(group, request, state),
         }

@@ -2,11 +2,13 @@
 //! reservations, pauses, and the requests that wait. A lock covers one hash slot.
 //!
 //! **Invariant.** An unapplied record only adds locks, so no request depends on its success.
-//! Reservations and pauses only prevent conflicts, so they may end at any time.
+//! Reservations and pauses only prevent conflicts, so they may end at any time. So may a read block,
+//! until its holder's record is proposed.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use evenkeel_core::consensus::LogIndex;
+use evenkeel_core::planted::PlantedBug;
 use prost::Message as _;
 use tokio::sync::oneshot;
 
@@ -25,8 +27,9 @@ pub(super) struct Locks {
     proposed: VecDeque<(LogIndex, Record)>,
     /// The hash slots of the intents in `proposed`.
     proposed_slots: BTreeSet<u32>,
-    /// The holder of each reserved hash slot, and the monotonic time at which it loses it.
-    reservations: BTreeMap<u16, (TransactionId, u64)>,
+    reservations: BTreeMap<u16, Reservation>,
+    /// The reserved hash slots in which reads wait too, with their holders. See `block_reads`.
+    read_blocks: BTreeMap<u16, TransactionId>,
     pauses: BTreeMap<TransactionId, u64>,
     released: VecDeque<TransactionId>,
     /// An intent may stay for long, so holding back new transactions would not empty the shard.
@@ -35,13 +38,26 @@ pub(super) struct Locks {
     waiters: Vec<(Need, oneshot::Sender<()>)>,
 }
 
+/// A transaction's claim on a hash slot. The times are monotonic.
+#[derive(Clone, Copy)]
+pub(super) struct Reservation {
+    pub(super) holder: TransactionId,
+    /// From this time on, it takes the reservations that have a later one.
+    pub(super) displaces_us: u64,
+    pub(super) until_us: u64,
+}
+
 /// What a request waits for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Need {
     Read(u16),
     Write(u16),
-    Reserve(u16),
-    /// The shard has no intents. New transactions wait meanwhile.
+    /// See `Reservation::displaces_us`.
+    Reserve {
+        slot: u16,
+        displaces_us: u64,
+    },
+    /// The shard has no intents and no read blocks. New transactions wait meanwhile.
     NoIntents,
 }
 
@@ -54,14 +70,24 @@ impl Locks {
 
     pub(super) fn allows(&self, applied: &Transactions, need: Need) -> bool {
         match need {
-            Need::Read(slot) => !applied.blocks_read(slot),
+            Need::Read(slot) => !applied.blocks_read(slot) && !self.read_blocks.contains_key(&slot),
             Need::Write(slot) => !self.is_locked(applied, slot) && self.holder(slot).is_none(),
-            Need::Reserve(slot) => {
-                self.allows(applied, Need::Write(slot))
+            Need::Reserve { slot, displaces_us } => {
+                let is_displaced = |held: &Reservation| {
+                    displaces_us < held.displaces_us
+                        && displaces_us <= now().0
+                        && !PlantedBug::OldTransactionWaits.is_planted()
+                };
+                self.reservations.get(&slot).is_none_or(is_displaced)
+                    && !self.is_locked(applied, slot)
                     && self.pauses.is_empty()
                     && !self.is_draining()
             }
-            Need::NoIntents => applied.intents().is_empty() && self.proposed_slots.is_empty(),
+            Need::NoIntents => {
+                applied.intents().is_empty()
+                    && self.proposed_slots.is_empty()
+                    && self.read_blocks.is_empty()
+            }
         }
     }
 
@@ -69,7 +95,7 @@ impl Locks {
     pub(super) fn admits(&self, applied: &Transactions, id: TransactionId, slot: u16) -> bool {
         match self.holder(slot) == Some(id) {
             true => self.pauses.is_empty() && !self.is_locked(applied, slot),
-            false => self.allows(applied, Need::Reserve(slot)),
+            false => self.allows(applied, Need::Reserve { slot, displaces_us: u64::MAX }),
         }
     }
 
@@ -92,20 +118,36 @@ impl Locks {
     pub(super) fn reserve(
         &mut self,
         applied: &Transactions,
-        id: TransactionId,
+        reservation: Reservation,
         slots: BTreeSet<u16>,
-        until_us: u64,
     ) -> Option<Need> {
-        if self.released.contains(&id) {
+        let Reservation { holder, displaces_us, .. } = reservation;
+        if self.released.contains(&holder) {
             return None;
         }
         for slot in slots {
-            if self.holder(slot) != Some(id) && !self.allows(applied, Need::Reserve(slot)) {
-                return Some(Need::Reserve(slot));
+            let need = Need::Reserve { slot, displaces_us };
+            if self.holder(slot) != Some(holder) && !self.allows(applied, need) {
+                return Some(need);
             }
-            self.reservations.insert(slot, (id, until_us));
+            let former = self.reservations.insert(slot, reservation);
+            if former.is_some_and(|former| self.has_read_block(former.holder, slot)) {
+                self.wake(applied);
+            }
         }
         None
+    }
+
+    /// Makes reads wait for the holder of a reservation, until its record is applied. No client can then see
+    /// a field expire that the transaction has read before its expiry.
+    pub(super) fn block_reads(&mut self, id: TransactionId, slot: u16) {
+        if self.holder(slot) == Some(id) {
+            self.read_blocks.entry(slot).or_insert(id);
+        }
+    }
+
+    pub(super) fn has_read_block(&self, id: TransactionId, slot: u16) -> bool {
+        self.read_blocks.get(&slot) == Some(&id)
     }
 
     pub(super) fn pause(&mut self, id: TransactionId, until_us: u64) {
@@ -117,7 +159,7 @@ impl Locks {
     pub(super) fn release(&mut self, applied: &Transactions, id: TransactionId) {
         self.released.truncate(RELEASED_COUNT_MAX - 1);
         self.released.push_front(id);
-        self.reservations.retain(|_, (holder, _)| *holder != id);
+        self.reservations.retain(|_, reservation| reservation.holder != id);
         self.pauses.remove(&id);
         self.wake(applied);
     }
@@ -133,8 +175,9 @@ impl Locks {
         if let Some(Event::Prepared(intent)) = &record.event {
             self.proposed_slots.extend(&intent.slots);
         }
-        self.release(applied, record.id);
+        let id = record.id;
         self.proposed.push_back((index, record));
+        self.release(applied, id);
     }
 
     pub(super) fn on_applied(&mut self, applied: &Transactions, upto: LogIndex) {
@@ -154,12 +197,17 @@ impl Locks {
     /// Ends expired reservations and pauses. Also notices the records of earlier leaders.
     pub(super) fn tick(&mut self, applied: &Transactions, has_old_intent: bool) {
         self.has_old_intent = has_old_intent;
-        self.reservations.retain(|_, (_, until_us)| now().0 < *until_us);
+        self.reservations.retain(|_, reservation| now().0 < reservation.until_us);
         self.pauses.retain(|_, until_us| now().0 < *until_us);
         self.wake(applied);
     }
 
     fn wake(&mut self, applied: &Transactions) {
+        self.read_blocks.retain(|slot, id| {
+            let is_reserved = self.reservations.get(slot).is_some_and(|it| it.holder == *id);
+            is_reserved || self.proposed.iter().any(|(_, record)| record.id == *id)
+        });
+
         let mut waiters = std::mem::take(&mut self.waiters);
         waiters.retain(|(need, sender)| !sender.is_closed() && !self.allows(applied, *need));
         self.waiters = waiters;
@@ -170,10 +218,65 @@ impl Locks {
     }
 
     fn holder(&self, slot: u16) -> Option<TransactionId> {
-        self.reservations.get(&slot).map(|(id, _)| *id)
+        self.reservations.get(&slot).map(|reservation| reservation.holder)
     }
 
     fn is_draining(&self) -> bool {
         !self.has_old_intent && self.waiters.iter().any(|(need, _)| *need == Need::NoIntents)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::encoding::transaction::Decision;
+
+    const SLOT: u16 = 7;
+
+    fn reserve(locks: &mut Locks, holder: TransactionId, displaces_us: u64) -> bool {
+        let reservation = Reservation { holder, displaces_us, until_us: u64::MAX };
+        locks.reserve(&Transactions::default(), reservation, [SLOT].into()).is_none()
+    }
+
+    #[test]
+    fn only_an_old_transaction_displaces_a_younger_one() {
+        let mut locks = Locks::default();
+        let later_us = now().0 + 3_600_000_000;
+        assert!(reserve(&mut locks, 1, later_us + 1));
+        assert!(!reserve(&mut locks, 2, later_us));
+        locks.block_reads(1, SLOT);
+
+        assert!(reserve(&mut locks, 3, 0));
+        assert!(!reserve(&mut locks, 4, 1));
+
+        let applied = Transactions::default();
+        assert!(locks.admits(&applied, 3, SLOT) && !locks.admits(&applied, 1, SLOT));
+        assert!(locks.allows(&applied, Need::Read(SLOT)));
+    }
+
+    #[test]
+    fn a_read_block_lasts_until_the_record_is_applied_or_the_attempt_ends() {
+        let applied = Transactions::default();
+        let blocked = || {
+            let mut locks = Locks::default();
+            assert!(reserve(&mut locks, 1, 0));
+            locks.block_reads(1, SLOT);
+            assert!(!locks.allows(&applied, Need::Read(SLOT)));
+            locks
+        };
+
+        let mut locks = blocked();
+        let record = Record { id: 1, event: Some(Event::Decided(Decision::default())) };
+        locks.on_proposed(&applied, LogIndex(5), record);
+        locks.on_applied(&applied, LogIndex(4));
+        assert!(
+            !locks.allows(&applied, Need::Read(SLOT)) && !locks.allows(&applied, Need::NoIntents)
+        );
+        locks.on_applied(&applied, LogIndex(5));
+        assert!(locks.allows(&applied, Need::Read(SLOT)));
+
+        let mut locks = blocked();
+        locks.release(&applied, 1);
+        assert!(locks.allows(&applied, Need::Read(SLOT)));
     }
 }

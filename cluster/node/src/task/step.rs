@@ -72,6 +72,9 @@ pub(crate) struct Read {
     /// The transaction has write commands that change nothing, so the leases on these keys end.
     #[prost(bool, tag = "5")]
     pub(crate) ends_leases: bool,
+    /// With `reserves`: the wall time of the transaction's first attempt. It only decides who waits.
+    #[prost(uint64, optional, tag = "6")]
+    pub(crate) begun_ms: Option<u64>,
 }
 
 #[derive(Clone, PartialEq, Eq, prost::Message)]

@@ -164,7 +164,7 @@ const TABLE: [(NamedWorkload, &str, Range<u32>); 45] = [
     (NamedWorkload::Refills, "refills", 1_280..1_284),
     (NamedWorkload::Transfers, "transfers", 1_290..1_294),
     (NamedWorkload::Swaps, "swaps", 1_300..1_306),
-    (NamedWorkload::Orderings, "orderings", 1_310..1_319),
+    (NamedWorkload::Orderings, "orderings", 1_310..1_321),
 ];
 
 impl NamedWorkload {

@@ -23,7 +23,8 @@ use crate::protocol_events::ProtocolEvent;
 use crate::replication::group::Group;
 use crate::state_machine::{GroupView, Missing, is_expired};
 use crate::task::step::{
-    Action, KeyState, KeyStates, Part, Read, Step, Summary, conflict, encode_reply, to_key_write,
+    Action, KeyState, KeyStates, KeyToken, Part, Read, Step, Summary, conflict, encode_reply,
+    to_key_write,
 };
 
 /// More than the size of the entry that commits an intent, without its writes.
@@ -122,11 +123,7 @@ impl Draft<'_> {
                     Seen::Present { value, .. } => {
                         // The coordinator hides the fields that have expired by now.
                         let wall_ms = self.time_mapping.wall_ms();
-                        if value_type.has_timer()
-                            && value
-                                .last_chunk()
-                                .is_some_and(|it| u64::from_le_bytes(*it) <= wall_ms)
-                        {
+                        if value_type.has_timer() && has_expired_fields(value, wall_ms) {
                             view.observe_expiry(wall_ms);
                         }
                         state.value = Some(Bytes::copy_from_slice(value))
@@ -151,9 +148,11 @@ impl Draft<'_> {
     fn is_valid(&self, group: &Group, step: &Step, part: &Part, view: &GroupView<'_>) -> bool {
         let applied = &group.machine.transactions;
         // `count` visits every key, so that all spilled ones are reloaded in one batch.
-        let is_current =
-            part.reads.iter().filter(|it| self.token(group, &it.key, view) != it.token).count()
-                == 0;
+        let is_outdated = |read: &&KeyToken| {
+            self.token(group, &read.key, view) != read.token
+                || self.may_have_shown_expiry(group, step.id, &read.key, view)
+        };
+        let is_current = part.reads.iter().filter(is_outdated).count() == 0;
         Probe::ReadOutdated.reach_if(|| !is_current);
         let is_allowed = if let Some(Action::Prepare(_)) = step.action {
             (is_current || PlantedBug::PrepareNotValidated.is_planted())
@@ -167,6 +166,29 @@ impl Draft<'_> {
         is_allowed
             && part.keys().all(|key| admits(group, step.id, key))
             && part.slots.iter().all(|slot| group.locks.admits(applied, step.id, *slot as u16))
+    }
+
+    /// Returns whether a client may have seen a field expire since the transaction read its hash. The token
+    /// does not show that.
+    fn may_have_shown_expiry(
+        &self,
+        group: &Group,
+        id: TransactionId,
+        key: &[u8],
+        view: &GroupView<'_>,
+    ) -> bool {
+        let slot = slots::slot(key);
+        if !self.store.value_type(slot, key).has_timer()
+            || group.locks.has_read_block(id, slot)
+            || PlantedBug::FieldExpiryNotValidated.is_planted()
+        {
+            return false;
+        }
+        match view.get(key) {
+            Seen::Present { value, .. } => has_expired_fields(value, self.time_mapping.wall_ms()),
+            Seen::PresentElsewhere { .. } => true,
+            Seen::Absent => false,
+        }
     }
 
     fn stage(&mut self, group: &Group, part: &Part, view: &GroupView<'_>) -> Reply {
@@ -231,6 +253,11 @@ impl Draft<'_> {
         self.record = Some(Box::new(Record { id, event: Some(event) }));
         Reply::OK
     }
+}
+
+/// `root` is the value of a hash whose fields have TTLs.
+fn has_expired_fields(root: &[u8], wall_ms: u64) -> bool {
+    root.last_chunk().is_some_and(|earliest_ms| u64::from_le_bytes(*earliest_ms) <= wall_ms)
 }
 
 fn admits(group: &Group, id: TransactionId, key: &[u8]) -> bool {

@@ -57,6 +57,8 @@ pub(super) struct OptimisticAttempt<'a> {
     /// Each step of a copy starts it anew.
     deadline: Deadline,
     first_deadline: Deadline,
+    /// When the first attempt began, in wall time.
+    begun_ms: u64,
     id: TransactionId,
     /// The keys that this attempt or an earlier one has found.
     keys: BTreeSet<Bytes>,
@@ -92,6 +94,7 @@ impl<'a> OptimisticAttempt<'a> {
             caller,
             deadline,
             first_deadline: deadline,
+            begun_ms: router.context.wall_ms(),
             id,
             keys,
             reserves: false,
@@ -136,7 +139,7 @@ impl<'a> OptimisticAttempt<'a> {
         }
         for (group, read) in reads {
             self.reserved.insert(group);
-            self.read_all([(group, Read { reserves: true, ..read })].into()).await?;
+            self.read_all([(group, self.reserving(read))].into()).await?;
         }
         Ok(())
     }
@@ -230,6 +233,10 @@ impl<'a> OptimisticAttempt<'a> {
         for group in std::mem::take(&mut self.reserved) {
             self.send(group, Action::Release(()));
         }
+    }
+
+    fn reserving(&self, read: Read) -> Read {
+        Read { reserves: true, begun_ms: Some(self.begun_ms), ..read }
     }
 
     fn charge(&self, size: usize) -> Result<(), Failure> {

@@ -98,7 +98,7 @@ impl OptimisticAttempt<'_> {
         self.deadline = self.router.context.timeouts().start();
         for (group, read) in self.by_group(self.keys.iter(), |_| 0) {
             self.reserved.insert(group);
-            let read = Read { reserves: true, ..read };
+            let read = self.reserving(read);
             let mut states = read.keys.iter().zip(self.read(group, &read).await?.keys);
             if states.any(|(key, state)| key == source && state.token != self.read_set.token(key)) {
                 return Err(Failure::Conflict);
