@@ -25,27 +25,25 @@ pub fn block_on<F: Future>(future: F) -> F::Output {
 /// it aborts the process in release builds (`panic = "abort"`), and otherwise propagates to the
 /// code that awaits the task.
 pub fn spawn<F: Future + 'static>(future: F) -> Task<F::Output> {
-    Task { handle: tokio::task::spawn_local(Watched { future }) }
+    Task { handle: tokio::task::spawn_local(Watched { future: Box::pin(future) }) }
 }
 
-pin_project_lite::pin_project! {
-    /// Reports a panic of its future, which tokio would only store in the task.
-    struct Watched<F> {
-        #[pin]
-        future: F,
-    }
+/// Reports a panic of its future, which tokio would only store in the task. The future's type is erased,
+/// because tokio's task code would otherwise be compiled twice for each.
+struct Watched<T> {
+    future: Pin<Box<dyn Future<Output = T>>>,
 }
 
 /// It is dropped only by a panic.
 struct PanicGuard;
 
-impl<F: Future> Future for Watched<F> {
-    type Output = F::Output;
+impl<T> Future for Watched<T> {
+    type Output = T;
 
     #[inline]
-    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<F::Output> {
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<T> {
         let guard = PanicGuard;
-        let result = self.project().future.poll(context);
+        let result = self.future.as_mut().poll(context);
         std::mem::forget(guard);
         result
     }
