@@ -22,7 +22,8 @@ use_release() {
     find "$built/deps" -regex '.*\.\(rlib\|rmeta\|so\|d\)' ! -name '*evenkeel*' -exec cp -at "$source/target/debug/deps" {} +
     # Including a test target gives dependencies the same features as `cargo test`.
     (cd "$source" && CARGO_INCREMENTAL=0 cargo build --quiet --locked --bin evenkeel --test repository --target-dir target \
-        --config profile.dev.opt-level=0 --config profile.dev.debug=false --config 'profile.dev.lto="off"')
+        --config profile.dev.opt-level=0 --config profile.dev.package.evenkeel-node.opt-level=0 \
+        --config profile.dev.debug=false --config 'profile.dev.lto="off"')
     mv "$source/target/debug/evenkeel" "$binary"
     rm -rf "$source"
 }

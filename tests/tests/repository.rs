@@ -50,7 +50,10 @@ fn every_direct_dependency_has_a_reason_and_every_reason_a_dependency() {
 
 /// Returns the lines of `cargo tree`: each package of a test build, with its features.
 fn packages(selection: &[&str]) -> BTreeSet<String> {
-    let mut cargo = Command::new(env!("CARGO"));
+    packages_with(Command::new(env!("CARGO")), selection)
+}
+
+fn packages_with(mut cargo: Command, selection: &[&str]) -> BTreeSet<String> {
     cargo.args(["tree", "--frozen", "--prefix=none", "--format={p} [{f}]"]).args(selection);
     let output = cargo.current_dir(root()).output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
@@ -68,6 +71,26 @@ fn each_dependency_has_one_feature_set() {
         let missing = Vec::from_iter(all.iter().filter(|line| different.contains(&name(line))));
         assert!(different.is_empty(), "for {member}, add to tools/test-features: {missing:#?}");
     }
+}
+
+#[test]
+fn the_simulator_reuses_the_dependencies_and_no_other_build_has_madsim() {
+    let mut cargo = Command::new(env!("CARGO"));
+    cargo.env("RUSTFLAGS", "--cfg madsim").env_remove("CARGO_ENCODED_RUSTFLAGS");
+    let selection = ["--package=evenkeel-sim", "--package=test-features", "--edges=no-dev"];
+    let simulated = packages_with(cargo, &selection);
+    let all = packages(&[]);
+
+    let name_and_version = |line: &String| line.split(" [").next().unwrap().to_owned();
+    let built = BTreeSet::from_iter(all.iter().map(name_and_version));
+    let is_rebuilt =
+        |line: &&String| !line.starts_with("evenkeel") && built.contains(&name_and_version(line));
+    let rebuilt = Vec::from_iter(simulated.difference(&all).filter(is_rebuilt));
+    assert!(rebuilt.is_empty(), "add to tools/test-features: {rebuilt:#?}");
+
+    let has_madsim =
+        |lines: &BTreeSet<String>| lines.iter().any(|line| line.starts_with("madsim "));
+    assert!(has_madsim(&simulated) && !has_madsim(&all));
 }
 
 /// Returns the repository's files, without build output and hidden directories other than CI's.

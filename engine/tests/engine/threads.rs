@@ -46,6 +46,7 @@ fn collect(outbox: &Outbox<u8>, count: usize) -> Vec<u8> {
 
 /// With two producer threads, as in the pool, each completion arrives once and wakes the consumer.
 #[test]
+#[ignore = "ci"]
 fn no_completion_wake_up_is_lost() {
     loom::model(|| {
         let outbox = Arc::new(Outbox::new());
@@ -92,6 +93,7 @@ impl Ring {
 /// Both requests complete in order, although only some pushes notify the reactor and nothing
 /// follows them.
 #[test]
+#[ignore = "ci"]
 fn no_request_wake_up_is_lost() {
     loom::model(|| {
         let (ring, reactor) = Ring::start(2);

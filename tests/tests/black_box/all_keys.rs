@@ -54,6 +54,7 @@ fn a_full_keyspace_without_eviction_takes_writes_right_after_a_flush() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn evicted_keys_counts_only_keys_that_are_lost() {
     let budgets = ["keyspaces.default.memory_max=1MiB", "keyspaces.cache.memory_max=1MiB"];
     let node = Standalone::start(&budgets);

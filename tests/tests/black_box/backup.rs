@@ -307,6 +307,7 @@ fn restore_while_a_node_dies(temp: &TempDir, file: &Path) -> Cluster {
 }
 
 #[test]
+#[ignore = "ci"]
 fn restoring_into_a_non_empty_cluster_requires_merge_or_replace() {
     let temp = TempDir::new();
     let file = temp.path.join("small.backup");

@@ -20,8 +20,16 @@ pub(crate) fn evenkeel() -> &'static PathBuf {
         // Including a test target gives dependencies the same features as `cargo test`, which
         // avoids a rebuild.
         cargo.args(["build", "--test", "repository"]);
+        if runs_second_tier() {
+            cargo.args(["--config", ".cargo/optimized.toml"]);
+        }
         build(cargo, "evenkeel")
     })
+}
+
+/// The second tier runs for so long that optimized builds pay. The first would mostly wait for them.
+pub(crate) fn runs_second_tier() -> bool {
+    std::env::args().any(|argument| argument == "--ignored" || argument == "--include-ignored")
 }
 
 /// Runs a `cargo build` command for one binary, and returns the binary's path.

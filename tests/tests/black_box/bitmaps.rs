@@ -47,6 +47,7 @@ fn a_large_bitmap_that_is_named_often_reaches_its_replica() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn each_keyspace_applies_its_mode_and_its_default_ttl() {
     let node = Standalone::start(&[]);
     let client = &mut node.connect();

@@ -51,6 +51,7 @@ fn large_collections_change_and_move_between_shards_and_survive_a_failover() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_full_budget_refuses_the_whole_transaction() {
     let node = Standalone::start(&[]);
     let client = &mut node.connect();

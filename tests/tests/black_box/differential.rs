@@ -220,6 +220,7 @@ fn evenkeel_and_redis_reply_as_the_model_does() {
 
 /// Keeps the list of differences from outliving them.
 #[test]
+#[ignore = "ci"]
 fn every_intended_difference_exists() {
     let (data, temp) = (TempDir::new(), TempDir::new());
     let cluster = Cluster::start_with(&data.path, 1, ARGUMENTS);

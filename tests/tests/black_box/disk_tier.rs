@@ -176,6 +176,7 @@ fn key_rotation_erases_the_disk_tier() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_collection_keeps_its_type_on_disk() {
     let (temp, port) = (TempDir::new(), free_ports(2));
     let (_node, mut resp) = start(&temp, port, "");

@@ -48,6 +48,7 @@ fn config_set_protects_the_keys_without_a_ttl_on_all_copies() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_cache_that_is_full_of_keys_without_a_ttl_refuses_writes_until_its_policy_changes() {
     let node = Standalone::start(&[
         "keyspaces.cache.eviction=volatile-lfu",
@@ -88,6 +89,7 @@ fn a_cache_that_is_full_of_keys_without_a_ttl_refuses_writes_until_its_policy_ch
 }
 
 #[test]
+#[ignore = "ci"]
 fn object_freq_ranks_the_keys_under_an_lfu_policy() {
     let node = Standalone::start(&[]);
     let client = &mut node.connect();

@@ -49,6 +49,7 @@ fn expired_fields_are_announced_and_freed_in_each_mode() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn fields_expire_after_a_restart() {
     let node = Standalone::start(&[]);
     (0..20).for_each(|key| fill(&mut node.connect(), &key.to_string(), 1 + 30 * key, 2500));

@@ -203,6 +203,7 @@ fn a_pending_member_is_reported_until_it_is_removed() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_full_disk_is_reported_until_keys_are_deleted() {
     let nodes = Nodes::new(1);
     let _node = nodes.start(1, &["storage.disk_bytes_max=64 MiB"]);

@@ -140,6 +140,7 @@ fn data_commands_fail_while_the_keyspace_does_not_exist() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_login_moves_to_the_keyspace_of_the_user_unless_the_client_has_selected_one() {
     let temp = TempDir::new();
     let key_file = temp.path.join("admin.key");

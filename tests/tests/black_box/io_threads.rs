@@ -7,6 +7,7 @@ use crate::resp::{Reply, check, words};
 use crate::standalone::Standalone;
 
 #[test]
+#[ignore = "ci"]
 fn operators_see_the_threads() {
     let node = Standalone::start(&["listen.io_threads=2"]);
     let expected = ["io-threads", "3"].map(|it| Reply::Bulk(it.into()));

@@ -130,6 +130,7 @@ fn check_spread_ttls(port: u16, keyspace: &str) {
 }
 
 #[test]
+#[ignore = "ci"]
 fn all_keyspaces_take_the_same_settings_and_keep_them_through_a_restart() {
     let temp = TempDir::new();
     let mut settings =

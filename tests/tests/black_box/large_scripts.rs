@@ -67,6 +67,7 @@ fn scripts_of_one_transaction_share_their_text_but_not_their_time(cluster: &Clus
 
 /// One round for each key would exceed the limit of 1,024.
 #[test]
+#[ignore = "ci"]
 fn a_loop_that_fails_on_nil_finds_its_keys_in_few_rounds() {
     let node = Standalone::start(&[PATIENT]);
     let client = &mut node.connect();

@@ -61,6 +61,7 @@ fn the_largest_string_works_from_disk_and_across_shards() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn bit_commands_process_only_the_bytes_that_they_need() {
     let node = Standalone::start(&[]);
     let client = &mut node.connect();

@@ -29,6 +29,7 @@ fn count_in_two_shards(mut client: Resp, worker: usize, total: &AtomicUsize, is_
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_stall_of_the_own_node_fails_no_transaction_and_a_lost_quorum_is_reported() {
     let temp = TempDir::new();
     let cluster = start(&temp);

@@ -90,6 +90,7 @@ fn leases_are_bounded_and_refused_where_they_cannot_work() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_waiter_gets_a_refused_fill_only_if_its_lease_is_later_than_the_wait() {
     let node = Standalone::start(&[]);
     for keyspace in ["default", "cache"] {

@@ -183,6 +183,7 @@ fn keys_of(reply: Reply) -> Vec<Vec<u8>> {
 }
 
 #[test]
+#[ignore = "ci"]
 fn the_ready_line_shows_the_port_directory_and_process_id() {
     let temp = TempDir::new();
     let cluster = Cluster::start(&temp.path, 1);

@@ -87,6 +87,7 @@ fn every_line_names_the_node_and_no_text_can_start_a_line() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn files_rotate_without_losing_a_line_and_reopen_on_sighup() {
     let temp = TempDir::new();
     let file = setting("log.file.path", &temp, "node.log");

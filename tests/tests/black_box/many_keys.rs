@@ -5,6 +5,7 @@ use crate::pipelines::{connect, start_with_all_modes};
 use crate::resp::{Reply, Resp, check, words};
 
 #[test]
+#[ignore = "ci"]
 fn scans_cross_shards_and_a_day_of_hyperloglogs_is_counted() {
     let temp = TempDir::new();
     let cluster = start_with_all_modes(&temp);

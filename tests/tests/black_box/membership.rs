@@ -69,6 +69,7 @@ fn nodes_join_and_are_replaced_while_clients_write() {
 
 /// With three nodes, every node is a voter of every shard.
 #[test]
+#[ignore = "ci"]
 fn commands_that_change_nothing_give_the_true_reason() {
     let temp = TempDir::new();
     let cluster = Cluster::start(&temp.path, 3);

@@ -82,6 +82,7 @@ fn keys_beyond_the_memory_limit_are_rejected_until_deletes_free_memory() {
 /// `MGET` must count as an access for eviction, as `GET` does. Three keys are read while ten times
 /// the memory budget is written.
 #[test]
+#[ignore = "ci"]
 fn keys_read_by_mget_are_not_evicted() {
     let temp = TempDir::new();
     let settings = [
@@ -165,6 +166,7 @@ fn write_mib(resp: &mut Resp, keyspace: &str, mib: usize) -> Reply {
 }
 
 #[test]
+#[ignore = "ci"]
 fn keyspaces_share_the_memory_limit_by_demand() {
     const POOL_MIB: usize = 32;
     let node = Standalone::start(&["node.memory_max=128MiB", "cluster.shards=2"]);

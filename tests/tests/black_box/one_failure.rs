@@ -33,6 +33,7 @@ fn produce(mut client: Resp, number: u64, total: &AtomicU64, is_done: &AtomicBoo
 }
 
 #[test]
+#[ignore = "ci"]
 fn clients_of_a_healthy_node_do_not_notice_a_stall_or_a_crash() {
     let temp = TempDir::new();
     let cluster = Cluster::start_small(&temp.path, 3);

@@ -59,6 +59,7 @@ fn assert_deep(
 }
 
 #[test]
+#[ignore = "ci"]
 fn pipelines_share_round_trips_and_flushes_through_every_node_in_every_mode() {
     let temp = TempDir::new();
     let cluster = start_with_all_modes(&temp);

@@ -112,6 +112,7 @@ fn check_command_line(cluster: &Cluster) {
 /// The exclusive bound after a maximum-size key is one byte longer than the key limit, and must be
 /// accepted.
 #[test]
+#[ignore = "ci"]
 fn a_range_can_start_after_a_maximum_size_key() {
     let temp = TempDir::new();
     let cluster = Cluster::start_with(&temp.path, 1, &["--set", "keyspaces.default.ordered=true"]);

@@ -103,6 +103,7 @@ fn twelve_nodes_grow_to_fourteen_lose_one_and_heal_under_load() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn an_operator_s_decisions_hold_until_the_next_balance() {
     let dir = TempDir::new();
     let arguments = [["--set", "cluster.shards=4"], NO_REDIS_PORT].concat();

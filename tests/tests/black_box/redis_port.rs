@@ -75,6 +75,7 @@ fn the_databases_are_separate_and_the_same_on_every_node_in_every_mode() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn replies_describe_one_standalone_server_and_the_first_port_is_unchanged() {
     let (temp, port) = (TempDir::new(), free_ports(1));
     let cluster = start(
@@ -215,6 +216,7 @@ fn a_restore_gives_the_empty_databases_the_settings_of_the_backup() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn an_import_brings_each_database_to_its_number() {
     let Some((server, _)) = redis_server("redis-server") else { return };
     let (temp, port) = (TempDir::new(), free_ports(1));

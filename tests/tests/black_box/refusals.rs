@@ -187,6 +187,7 @@ fn a_second_up_in_the_same_directory_is_refused(cluster: &Cluster) {
 }
 
 #[test]
+#[ignore = "ci"]
 fn wrong_settings_are_refused_before_anything_happens() {
     let temp = TempDir::new();
     let dir = temp.path.join("data");

@@ -70,6 +70,7 @@ fn write_on_leader(writers: &mut [Resp], command: &str) {
 
 /// With bounded staleness, a follower must not send a ReadIndex request for every read.
 #[test]
+#[ignore = "ci"]
 fn followers_with_bounded_staleness_serve_reads_locally() {
     let temp = TempDir::new();
     let setting = "cluster.replica_staleness_ms_max=60000";

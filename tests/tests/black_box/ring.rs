@@ -8,6 +8,7 @@ use crate::zones::administer;
 const MODES: [&str; 4] = ["paxos", "raft", "multi-master", "primary-replica"];
 
 #[test]
+#[ignore = "ci"]
 fn a_backup_restores_the_ring_keyspaces_of_each_mode() {
     let dir = TempDir::new();
     let cluster = Cluster::start_with(&dir.path.join("cluster"), 1, &["--set", "cluster.shards=1"]);

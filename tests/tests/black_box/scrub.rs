@@ -182,6 +182,7 @@ fn lost_spilled_keys_are_recovered_from_other_replicas() {
 
 /// Unrepairable corruption must be reported to clients, and by `scrub` with exit code 1.
 #[test]
+#[ignore = "ci"]
 fn unrepairable_corruption_is_reported() {
     let temp = TempDir::new();
     let dir = temp.path.join("data");

@@ -1,24 +1,36 @@
-//! Tests of the simulator binary, which is built as `cargo sim` builds it. The build and the
-//! simulations have the lowest priority, and so use the time in which the other tests wait.
+//! Tests of the simulator binary. The build and the simulations have the lowest priority, and so use the
+//! time in which the other tests wait.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use crate::binary;
+
 mod planted_bugs;
 mod reports;
 mod seeds;
 mod tools;
 
-/// Returns the path of the simulator binary, which is built once for all tests.
+/// Returns the path of the simulator binary, which is built once for all tests. The second tier builds it
+/// as `cargo sim` does, and the first from the dependencies that `cargo test` has compiled.
 pub(crate) fn simulator() -> &'static Path {
     static BINARY: OnceLock<PathBuf> = OnceLock::new();
     BINARY.get_or_init(|| {
         let mut cargo = with_lowest_priority(Path::new(env!("CARGO")));
-        cargo.args(["build", "--package", "evenkeel-sim", "--profile", "sim"]);
-        cargo.env("RUSTFLAGS", "--cfg madsim").env_remove("CARGO_ENCODED_RUSTFLAGS");
-        crate::binary::build(cargo, "evenkeel-sim")
+        cargo.args(["build", "--package", "evenkeel-sim"]);
+        if binary::runs_second_tier() {
+            cargo.args(["--profile", "sim"]);
+            cargo.env("RUSTFLAGS", "--cfg madsim").env_remove("CARGO_ENCODED_RUSTFLAGS");
+        } else {
+            // Both builds lock the same directory, and the other tests should not wait for this one.
+            binary::evenkeel();
+            let wrapper = std::fs::canonicalize("../tools/xtask/with-madsim").unwrap();
+            cargo.args(["--package", "test-features"]);
+            cargo.env("RUSTC_WRAPPER", &wrapper).env("RUSTC_WORKSPACE_WRAPPER", &wrapper);
+        }
+        binary::build(cargo, "evenkeel-sim")
     })
 }
 

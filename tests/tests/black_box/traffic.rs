@@ -19,6 +19,7 @@ pub(crate) fn monitored(monitor: &mut Resp) -> String {
 }
 
 #[test]
+#[ignore = "ci"]
 fn one_node_shows_the_requests_of_all() {
     let temp = TempDir::new();
     let arguments = ["--keyspace", "shared", "--set", "cluster.shards=1"];

@@ -67,6 +67,7 @@ fn eight_nodes_join_by_address_and_survive_the_loss_of_a_zone() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_node_with_wrong_settings_does_not_join() {
     let (dir, port) = (TempDir::new(), free_ports(2));
     let _first = Process::spawn(serve(&dir, port, 0).stderr(Stdio::null()));

@@ -44,6 +44,7 @@ pub(crate) fn read(flash: &mut Flash, key: u64) -> Option<Found> {
 /// At most 1.1 bytes are written per admitted byte, however many items qualify for reinsertion. The
 /// tier is filled four times over, and every tenth value is read.
 #[test]
+#[ignore = "ci"]
 fn write_amplification_is_at_most_1_1() {
     for size in [100, 300, 1_000] {
         let mut flash = open(&MemoryDisk::new(), SEGMENT_SIZE);

@@ -31,6 +31,7 @@ fn a_log_survives_repeated_power_loss() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn compaction_survives_repeated_power_loss() {
     let (mut checkpoints, mut recycled, mut compressed) = (0, 0, 0);
     for seed in 1..=32 {
@@ -53,6 +54,7 @@ fn crashes_on_a_full_log_leave_headroom_for_compaction() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn compaction_survives_a_power_loss_at_any_sector() {
     for (seed, encoding) in [(1, Encoding::PLAIN), (3, Encoding::of(3))] {
         let work = kv::check_every_compaction_power_loss(encoding, seed);
@@ -88,6 +90,7 @@ fn an_intact_log_is_not_suspect() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn any_flipped_bit_is_harmless_or_reported() {
     for encoding in Encoding::ALL {
         // Every seventh bit covers each byte and each position within a byte.

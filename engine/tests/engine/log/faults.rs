@@ -553,6 +553,7 @@ fn a_format_1_log_opens_and_accepts_appends() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_full_log_accepts_puts_after_deletes() {
     for workload in endurance::workloads() {
         let percent = workload.run().unwrap();

@@ -196,6 +196,7 @@ fn manual_write_amplification_at_80_percent_full_is_within_known_values() {
 /// wants to reclaim more than its headroom allows; if copies took all of it, deltas would
 /// accumulate and each round would cost more.
 #[test]
+#[ignore = "ci"]
 fn deltas_do_not_fill_a_log_of_many_segments() {
     let amplification = write_amplification(40_000, 128 * 1024, 2);
     assert!(amplification <= 4.0, "{amplification}");

@@ -8,6 +8,7 @@ use crate::pubsub::{next_message, redirect_tracking};
 use crate::resp::{Reply, check};
 
 #[test]
+#[ignore = "ci"]
 fn a_prefix_limits_the_channels_until_the_permission_is_withdrawn() {
     let node = start(&[]);
     let grants =

@@ -76,6 +76,7 @@ fn the_suite_skips_a_busy_port_and_writes_its_reports() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn the_suite_shows_why_a_server_does_not_start() {
     let (temp, port) = (TempDir::new(), free_ports(6));
     let words = format!("bench suite --case durable --set cluster.shard=4 --port {port}");

@@ -94,6 +94,7 @@ fn every_command_reaches_every_node_of_a_secure_cluster() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_user_without_admin_rights_can_use_the_data_commands() {
     let temp = TempDir::new();
     let cluster = Cluster::start_secure(&temp.path, 1, &FEW_SHARDS);

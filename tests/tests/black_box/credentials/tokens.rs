@@ -215,6 +215,7 @@ fn the_jwks_is_fetched_periodically_and_a_failure_keeps_the_keys() {
 
 /// The setup for Kubernetes service accounts.
 #[test]
+#[ignore = "ci"]
 fn the_jwks_is_fetched_with_a_rotating_token_and_a_subject_is_mapped_to_roles() {
     let Some((temp, tokens)) = generate() else { return };
     let (issuer, token_file) = (Issuer::start(), temp.path.join("bearer"));

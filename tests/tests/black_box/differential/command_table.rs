@@ -52,6 +52,7 @@ fn facts(mut client: Resp) -> BTreeMap<String, BTreeSet<String>> {
 }
 
 #[test]
+#[ignore = "ci"]
 fn command_describes_each_command_as_valkey_does() {
     let (node, temp) = (Standalone::start(&[]), TempDir::new());
     let own = facts(node.connect());

@@ -54,6 +54,7 @@ fn an_emptied_node_has_its_keys_of_every_mode_once_it_is_ready() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_shard_without_a_leader_leaves_the_nodes_ready() {
     let nodes = Nodes::new(5);
     let mut running = Vec::from_iter((1..=5).map(|node| nodes.start(node, &[])));

@@ -7,6 +7,7 @@ use crate::cluster::wait_until;
 use crate::standalone::Standalone;
 
 #[test]
+#[ignore = "ci"]
 fn a_keyspace_is_created_altered_and_dropped() {
     let node = Standalone::start(&[]);
     let api = Api(node.http_port);

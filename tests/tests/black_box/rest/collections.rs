@@ -97,6 +97,7 @@ fn a_get_refuses_a_collection_and_a_put_or_a_delete_replaces_it() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn pages_have_each_element_once() {
     let node = Standalone::start(&[]);
     let (api, mut resp) = connect(&node);

@@ -10,6 +10,7 @@ use crate::standalone::Standalone;
 const ORDERED: [&str; 2] = ["keyspaces.default.ordered=true", "keyspaces.cache.ordered=true"];
 
 #[test]
+#[ignore = "ci"]
 fn pages_list_each_key_once_in_every_mode() {
     let node = Standalone::start(&[]);
     let api = Api(node.http_port);

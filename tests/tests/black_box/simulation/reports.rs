@@ -84,6 +84,7 @@ fn a_failure_in_a_keyspace_is_shown_with_the_operations_and_replicas_of_its_key(
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_failure_of_the_bank_is_shown_as_commands_with_their_intents_and_decisions() {
     let report = report("bank", "node/prepare-not-validated --without-rules", "bank");
     let operations = section(&report, "client operations");
@@ -98,6 +99,7 @@ fn a_failure_of_the_bank_is_shown_as_commands_with_their_intents_and_decisions()
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_replay_prints_only_the_first_steps_of_transactions() {
     let (is_ok, text) = run(&["1", "--scenario", "bank", "--story", "--until", "2000"]);
     let (before, after) = text.split_once("steps of transactions are omitted").expect(&text);
@@ -106,6 +108,7 @@ fn a_replay_prints_only_the_first_steps_of_transactions() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_fault_hits_the_node_that_has_reached_its_probe() {
     let (is_ok, story) = run(&["1", "--scenario", "appends", "--story", "--until", "4000"]);
     let mut lines =
@@ -126,6 +129,7 @@ fn a_leak_is_shown_with_the_name_of_its_table() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_wrong_recovery_is_shown_with_what_differs_and_only_the_steps_of_its_node() {
     let report = report("quiet", "node/small-changes-left-out --without-rules", "disk-copy");
     let node = report.split(' ').find(|word| word.starts_with("node-")).expect(&report);

@@ -2,6 +2,8 @@
 
 use super::{check_all, command, run, sim, value};
 
+const MODES: [&str; 4] = ["paxos", "raft", "primary-replica", "multi-master"];
+
 /// Runs each line of arguments.
 #[track_caller]
 fn all_pass(lines: impl IntoIterator<Item = String>) {
@@ -16,9 +18,17 @@ fn with_seed_1(scenario: &str) -> String {
 }
 
 #[test]
-fn every_replication_mode_survives_partitions_and_crashes() {
-    let modes = ["paxos", "raft", "primary-replica", "multi-master"];
-    let cases = modes.map(|mode| [(mode, "partition"), (mode, "leader-kill")]);
+fn every_replication_mode_survives_a_partition_and_a_crash() {
+    check_all(&MODES, |mode| {
+        let (is_ok, text) = run(&["1", "--mode", mode, "--scenario", "partition-and-crash"]);
+        (is_ok && value(&text, "faults") == "2").then_some(()).ok_or(text)
+    });
+}
+
+#[test]
+#[ignore = "ci"]
+fn every_replication_mode_survives_random_partitions_and_crashes() {
+    let cases = MODES.map(|mode| [(mode, "partition"), (mode, "leader-kill")]);
     check_all(cases.as_flattened(), |(mode, scenario)| {
         let (is_ok, text) = run(&["1", "--mode", mode, "--scenario", scenario]);
         (is_ok && value(&text, "faults") != "0").then_some(()).ok_or(text)
@@ -26,8 +36,9 @@ fn every_replication_mode_survives_partitions_and_crashes() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn small_seeds_pass_in_every_mode_and_pair_their_faults_with_probes() {
-    check_all(&["paxos", "raft", "primary-replica", "multi-master"], |mode| {
+    check_all(&MODES, |mode| {
         let runs = ["1", "2", "3", "4"].map(|seed| run(&[seed, "--mode", mode, "--story"]));
         if let Some((_, text)) = runs.iter().find(|(is_ok, _)| !is_ok) {
             return Err(text.clone());
@@ -68,12 +79,23 @@ fn the_canary_fails() {
 }
 
 /// Two processes, one with all logging enabled, produce the same event hash.
-#[test]
-fn a_seed_replays_event_by_event() {
-    let (_, once) = run(&["2"]);
-    let (_, again) = run(&["2", "--log"]);
+#[track_caller]
+fn assert_replays(arguments: &[&str]) {
+    let (_, once) = run(arguments);
+    let (_, again) = run(&[arguments, &["--log"]].concat());
     assert!(value(&once, "hash").len() == 64, "{once}");
     assert_eq!(value(&once, "hash"), value(&again, "hash"));
+}
+
+#[test]
+fn a_seed_replays_event_by_event() {
+    assert_replays(&["2", "--scenario", "partition-and-crash"]);
+}
+
+#[test]
+#[ignore = "ci"]
+fn a_seed_with_drawn_workloads_replays_event_by_event() {
+    assert_replays(&["2"]);
 }
 
 #[test]

@@ -35,6 +35,7 @@ fn failing_seed() -> String {
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_repro_file_replays_event_by_event() {
     let (path, seed) = (scratch("capsule.json"), failing_seed());
     let path = path.to_str().unwrap();
@@ -79,6 +80,7 @@ fn a_complete_decision_log_reproduces_the_run() {
 
 /// `cargo sim audit` relies on this to find the first difference between two runs.
 #[test]
+#[ignore = "ci"]
 fn a_record_has_every_event() {
     let path = scratch("record.txt");
     let (_, text) = sim(&["run", "1", "--until", "3000", "--record", path.to_str().unwrap()]);
@@ -88,12 +90,14 @@ fn a_record_has_every_event() {
 
 /// Ends the run exactly when the fault phase ends, which wakes all active faults.
 #[test]
+#[ignore = "ci"]
 fn a_run_ends_at_the_requested_time() {
     let (is_ok, text) = sim(&["run", "1", "--scenario", "leader-killed", "--until", "12000"]);
     assert!(is_ok && value(&text, "simulated_s") == "12.000", "{text}");
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_closed_stdout_causes_no_panic() {
     let (_, pipe) = std::io::pipe().unwrap();
     let arguments = ["run", "1", "--scenario", "leader-killed", "--until", "4000", "--story"];
@@ -177,6 +181,7 @@ fn a_shrunk_run_passes_without_its_bug() {
 
 /// The first example in docs/internals/simulation.md fails with the checker that the page names.
 #[test]
+#[ignore = "ci"]
 fn the_documented_example_fails() {
     let manual = std::fs::read_to_string("../docs/internals/simulation.md").unwrap();
     let after = |mark: &str| manual.split_once(mark).expect(mark).1.split_whitespace();
@@ -192,6 +197,7 @@ fn the_documented_example_fails() {
 /// Each file in `testdata/shrunk` with a planted bug fails with its recorded checker. A file
 /// without one records a fixed bug and must pass.
 #[test]
+#[ignore = "ci"]
 fn the_shrunk_failures_replay() {
     let directory = Path::new("../sim/testdata/shrunk"); // Tests run in the package directory.
     let mut files: Vec<PathBuf> =
@@ -313,6 +319,7 @@ fn the_timeline_shows_the_run() {
 
 /// Fails if an operation needs more round trips or flushes than its limit.
 #[test]
+#[ignore = "ci"]
 fn operation_costs_stay_within_their_limits() {
     let (is_ok, text) = sim(&["costs"]);
     assert!(is_ok, "{text}");

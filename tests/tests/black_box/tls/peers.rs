@@ -258,6 +258,7 @@ fn a_member_without_a_valid_certificate_can_neither_forward_nor_join() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_certificate_is_valid_only_for_its_own_node() {
     let Some(openssl) = program("openssl") else { return };
     let nodes = Nodes::new();

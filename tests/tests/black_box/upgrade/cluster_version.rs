@@ -34,6 +34,7 @@ fn select(cluster: &Cluster, node: u16, keyspace: &str) -> Resp {
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_new_cluster_has_the_newest_version() {
     let temp = TempDir::new();
     let cluster = Cluster::start(&temp.path, 1);

@@ -34,7 +34,8 @@ pub(crate) fn real(options: &Options) -> Result<bool, Error> {
     let target = target(&root);
     // Including a test target gives dependencies the same features as `cargo test`, which avoids a
     // rebuild.
-    cargo(&root, &["build", "--quiet", "--bins", "--test", "repository"])?;
+    let targets = ["build", "--quiet", "--bins", "--test", "repository"];
+    cargo(&root, &[&targets[..], &["--config", ".cargo/optimized.toml"]].concat())?;
     let binaries = target.join("debug");
     let names = names(&binaries, options.scenario.as_deref())?;
     let (mut run_count, mut failed, mut skipped) = (0, 0, 0);
