@@ -27,9 +27,10 @@ fn every_replication_mode_survives_a_partition_and_a_crash() {
 
 #[test]
 #[ignore = "ci"]
-fn every_replication_mode_survives_random_partitions_and_crashes() {
-    let cases = MODES.map(|mode| [(mode, "partition"), (mode, "leader-kill")]);
-    check_all(cases.as_flattened(), |(mode, scenario)| {
+fn every_replication_mode_survives_random_faults() {
+    // Each mode draws its own faults in one of these, and has both kinds in the test above.
+    let cases = Vec::from_iter(MODES.into_iter().zip(["leader-kill", "partition"].repeat(2)));
+    check_all(&cases, |(mode, scenario)| {
         let (is_ok, text) = run(&["1", "--mode", mode, "--scenario", scenario]);
         (is_ok && value(&text, "faults") != "0").then_some(()).ok_or(text)
     });
@@ -63,6 +64,8 @@ fn all_scenario_files_pass() {
     let (is_ok, list) = sim(&["written"]);
     assert!(is_ok, "{list}");
     let mut names = Vec::from_iter(list.lines().filter_map(|line| line.split(' ').next()));
+    // Other tests of this file run these.
+    names.retain(|name| !["partition-and-crash", "typed-clients"].contains(name));
     // The longest runs begin first, so that no core waits for them at the end.
     names.sort_by_key(|name| !name.ends_with("-nodes"));
     all_pass(names.into_iter().map(with_seed_1));
