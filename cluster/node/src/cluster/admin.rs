@@ -97,9 +97,22 @@ impl Admin {
 
     /// Returns once this node's map has every change that was committed before the call.
     pub(crate) async fn confirm_map(&self) -> Result<(), RequestError> {
+        self.confirm_map_by(async || self.client.call(PLACEMENT_GROUP, Task::ReadIndex).await).await
+    }
+
+    /// Like `confirm_map`, for the command of an application, which waits for an election or a relay.
+    pub(crate) async fn confirm_map_patiently(&self) -> Result<(), RequestError> {
+        let call = async || self.client.call_patiently(PLACEMENT_GROUP, Task::ReadIndex).await;
+        self.confirm_map_by(call).await
+    }
+
+    async fn confirm_map_by(
+        &self,
+        read_index: impl AsyncFn() -> Reply,
+    ) -> Result<(), RequestError> {
         let mut previous_ballot = None;
         loop {
-            let reply = self.client.try_call(PLACEMENT_GROUP, Task::ReadIndex).await;
+            let reply = read_index().await.into_result();
             let reply = reply.map_err(|error| match error.kind() {
                 ErrorKind::NoLeader => ErrorKind::NoLeader.error(
                     "this node cannot confirm that its placement map is current, which needs a \

@@ -15,6 +15,7 @@ use self::call::GroupCall;
 use self::client_session::ClientSession;
 use crate::api::{NodeStatus, PendingReply};
 use crate::context::{NodeContext, PerGroup, now};
+use crate::pipeline::{Caller, PipelineOrder};
 use crate::placement::Placement;
 use crate::replication::{FollowerReads, Groups};
 use crate::router::local::LocalExecutor;
@@ -69,6 +70,14 @@ impl GroupClient {
     /// Sends a task that needs no session and returns the reply, which may be an error.
     pub(crate) async fn call(self: &Rc<Self>, number: u32, task: Task) -> Reply {
         GroupCall::new(self, Request::new(number, task), false).run().await
+    }
+
+    /// Like `call`, but keeps trying for as long as the request of a connected client does.
+    pub(crate) async fn call_patiently(self: &Rc<Self>, number: u32, task: Task) -> Reply {
+        let order = PipelineOrder::new();
+        order.set_never_redirects();
+        let call = GroupCall::new(self, Request::new(number, task), false);
+        Box::pin(call.with_caller(Caller::new(&order)).run()).await
     }
 
     /// Like `call`, for a write, which is applied at most once.

@@ -37,7 +37,7 @@ impl Node {
 
     /// Waits until this node has every change of the state that was committed before.
     pub async fn confirm_redis_state(&self) -> Result<(), RequestError> {
-        self.admin.confirm_map().await
+        self.admin.confirm_map_patiently().await
     }
 
     pub async fn set_redis_notifications(&self, letters: &str) -> Result<(), RequestError> {

@@ -33,7 +33,7 @@ impl Node {
         if !matches!(command, ItemCommand::Get { .. }) {
             self.admin.create_system_keyspace().await?;
         } else if self.system_shards()?.is_none() {
-            self.admin.confirm_map().await?;
+            self.admin.confirm_map_patiently().await?;
         }
         let Some(shards) = self.system_shards()? else { return Ok(ItemReply::NotFound) };
         let (key, condition) = key_and_condition(&command);

@@ -261,6 +261,21 @@ impl Admin {
             }
         }
     }
+
+    /// Like `change_catalog`, for the command of an application. If the leader is lost, it plans once more, so
+    /// `build` must recognize its own change.
+    pub(super) async fn change_catalog_patiently(
+        &self,
+        mut build: impl FnMut(&PlacementMap) -> Result<Option<Change>, RequestError>,
+    ) -> Result<(), RequestError> {
+        match self.change_catalog(&mut build).await {
+            Err(unknown) if unknown.kind() == ErrorKind::Timeout => {
+                self.confirm_map_patiently().await.map_err(|_| unknown)?;
+                self.change_catalog(build).await
+            }
+            result => result,
+        }
+    }
 }
 
 /// Returns the keyspace with this name, or the reason why it has no entry.

@@ -24,7 +24,8 @@ impl Admin {
         self: &Rc<Self>,
         first: &KeyspaceInfo,
     ) -> Result<(), RequestError> {
-        self.confirm_version("creating databases 1 to 15").await?;
+        self.confirm_map().await?;
+        self.check_version("creating databases 1 to 15")?;
         self.wait_for_profiles().await;
         let (mode, mut options) = database_settings(first, &self.placement.map());
         options.memory_bytes_max = options.memory_bytes_max.or(self.default_budget());
@@ -55,9 +56,10 @@ impl Admin {
         &self,
         change: impl Fn(&RedisState, &mut RedisState),
     ) -> Result<(), RequestError> {
-        self.confirm_version("a setting for all nodes").await?;
+        self.confirm_map_patiently().await?;
+        self.check_version("a setting for all nodes")?;
         let before = self.placement.map().catalog().redis_state().clone();
-        self.change_catalog(|map| {
+        self.change_catalog_patiently(|map| {
             let mut state = map.catalog().redis_state().clone();
             change(&before, &mut state);
             Ok((state != *map.catalog().redis_state()).then_some(Change::SetRedisState(state)))
@@ -67,8 +69,7 @@ impl Admin {
         Ok(())
     }
 
-    async fn confirm_version(&self, action: &str) -> Result<(), RequestError> {
-        self.confirm_map().await?;
+    fn check_version(&self, action: &str) -> Result<(), RequestError> {
         if VERSION_REDIS_PORT <= self.placement.map().catalog().version() {
             return Ok(());
         }

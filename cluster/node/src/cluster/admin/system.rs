@@ -19,9 +19,9 @@ impl Admin {
         if self.placement.system_shards().is_some() {
             return Ok(());
         }
-        self.confirm_map().await?;
+        self.confirm_map_patiently().await?;
         self.enable_keyspaces().await?;
-        self.change_catalog(|map| match map.catalog().system() {
+        self.change_catalog_patiently(|map| match map.catalog().system() {
             Some(_) => Ok(None),
             None => {
                 let entry = plan::create_system_among(map, |it| self.placement.is_responsive(it));
