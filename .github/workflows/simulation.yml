@@ -20,3 +20,11 @@ jobs:
     steps:
       - uses: actions/checkout@v7
       - run: cargo sim ${{ matrix.arguments }} --optimized --from "${GITHUB_RUN_ID}00000"
+
+  # `.ci/run` gives the first tier optimized builds. This job makes those that a newcomer gets.
+  unoptimized:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v7
+      - run: cargo test

@@ -12,8 +12,8 @@ pub fn digest(state: u64, bytes: &[u8]) -> u64 {
     };
     let add = |[first, second]: [u64; 2], chunk: &[u8; 32]| {
         let (words, _) = chunk.as_chunks();
-        let [a, b, c, d] = [0, 1, 2, 3].map(|word: usize| u64::from_le_bytes(words[word]));
-        [mix(first, a, b), mix(second, c, d)]
+        let word = |index: usize| u64::from_le_bytes(words[index]);
+        [mix(first, word(0), word(1)), mix(second, word(2), word(3))]
     };
     let lanes = bytes.as_chunks().0.iter().fold([state, bytes.len() as u64], add);
     // The last chunk overlaps the previous one, because padding with zeros would cost more than the

@@ -63,7 +63,7 @@ pub(crate) fn difference(states: [(&str, &GroupState); 2]) -> Option<String> {
     let mut places = one.keys.keys().chain(other.keys.keys());
     let [here, there] = match places.find(|place| !may_be_same(both(place))) {
         Some(place) => both(place).map(describe_keys),
-        None if one.machine != other.machine => differing_lines([&one.machine, &other.machine]),
+        None if one.machine != other.machine => differing_fields([&one.machine, &other.machine]),
         None => return None,
     };
     let ([name, other_name], index) = (states.map(|(name, _)| name), one.applied.0);
@@ -79,21 +79,23 @@ fn describe_keys(keys: &KeysAtRank) -> String {
     if all.is_empty() { "no such key".to_owned() } else { all.join(" and ") }
 }
 
-/// Returns where two indented texts first differ, after the lines that enclose that place.
-fn differing_lines(texts: [&str; 2]) -> [String; 2] {
-    let same_count = texts[0].lines().zip(texts[1].lines()).take_while(|(a, b)| a == b).count();
+/// Returns the first field in which two outputs of `Debug` differ, after the fields that enclose it.
+fn differing_fields(texts: [&str; 2]) -> [String; 2] {
+    let same_size = texts[0].bytes().zip(texts[1].bytes()).take_while(|(a, b)| a == b).count();
     texts.map(|text| {
-        let lines = Vec::from_iter(text.lines().take(same_count + 1));
-        let (mut path, mut depth) = (Vec::new(), usize::MAX);
-        for line in lines.iter().skip(1).rev() {
-            let indentation = line.len() - line.trim_start().len();
-            path.extend(
-                (indentation < depth).then(|| line.trim().trim_end_matches([',', '{', ' '])),
-            );
-            depth = depth.min(indentation);
+        let mut path = vec![String::new()];
+        for (offset, character) in text.char_indices() {
+            match character {
+                ',' | '}' | ']' | ')' if same_size <= offset => break,
+                '{' | '[' | '(' => path.push(String::new()),
+                '}' | ']' | ')' if 1 < path.len() => drop(path.pop()),
+                ',' => path.last_mut().into_iter().for_each(String::clear),
+                _ => path.last_mut().into_iter().for_each(|field| field.push(character)),
+            }
         }
-        path.reverse();
-        format!("`{}`", path.join(" > "))
+
+        let fields = Vec::from_iter(path.iter().skip(1).map(|field| field.trim()));
+        format!("`{}`", fields.join(" > "))
     })
 }
 

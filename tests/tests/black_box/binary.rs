@@ -20,16 +20,19 @@ pub(crate) fn evenkeel() -> &'static PathBuf {
         // Including a test target gives dependencies the same features as `cargo test`, which
         // avoids a rebuild.
         cargo.args(["build", "--test", "repository"]);
-        if runs_second_tier() {
+        if uses_optimized_builds() {
             cargo.args(["--config", ".cargo/optimized.toml"]);
         }
         build(cargo, "evenkeel")
     })
 }
 
-/// The second tier runs for so long that optimized builds pay. The first would mostly wait for them.
-pub(crate) fn runs_second_tier() -> bool {
-    std::env::args().any(|argument| argument == "--ignored" || argument == "--include-ignored")
+/// The second tier runs for so long that optimized builds pay. The first would mostly wait for them, unless
+/// they exist already, as `EVENKEEL_TEST_OPTIMIZED` says.
+pub(crate) fn uses_optimized_builds() -> bool {
+    let is_second_tier =
+        |argument: String| argument == "--ignored" || argument == "--include-ignored";
+    std::env::args().any(is_second_tier) || std::env::var_os("EVENKEEL_TEST_OPTIMIZED").is_some()
 }
 
 /// Runs a `cargo build` command for one binary, and returns the binary's path.

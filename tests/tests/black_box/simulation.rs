@@ -20,7 +20,7 @@ pub(crate) fn simulator() -> &'static Path {
     BINARY.get_or_init(|| {
         let mut cargo = with_lowest_priority(Path::new(env!("CARGO")));
         cargo.args(["build", "--package", "evenkeel-sim"]);
-        if binary::runs_second_tier() {
+        if binary::uses_optimized_builds() {
             cargo.args(["--profile", "sim"]);
             cargo.env("RUSTFLAGS", "--cfg madsim").env_remove("CARGO_ENCODED_RUSTFLAGS");
         } else {

@@ -30,7 +30,7 @@ pub struct GroupState {
     pub applied: LogIndex,
     /// The keys, as `Node::keys_of` returns them.
     pub keys: BTreeMap<(u16, Rank), KeysAtRank>,
-    /// Everything else that is replicated, as lines of text.
+    /// Everything else that is replicated, as text.
     pub machine: String,
 }
 
@@ -45,7 +45,7 @@ impl Node {
                 discarded_upto: LogIndex(0),
                 ..self.groups.get(number).machine().clone()
             };
-            (number, GroupState { applied, keys, machine: format!("{replicated:#?}") })
+            (number, GroupState { applied, keys, machine: format!("{replicated:?}") })
         };
         let shards = self.context.groups().filter(|number| *number != PLACEMENT_GROUP);
         shards.filter(is_whole).map(state).collect()

@@ -90,7 +90,7 @@ impl Node {
         let (applied, store) =
             (self.groups.get(group).machine().applied, self.storage.store_of(group));
         let mut keys: BTreeMap<(u16, Rank), KeysAtRank> = BTreeMap::new();
-        for slot in self.context.slots_of(group) {
+        for slot in self.context.slots_of(group).filter(|slot| store.len_in(*slot) != 0) {
             for (rank, unspilled) in store.all_from(slot, Rank::default()) {
                 let at_rank = keys.entry((slot, rank)).or_default();
                 at_rank.count += 1;
