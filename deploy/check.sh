@@ -70,7 +70,7 @@ check_terraform() {
 }
 
 lint() {
-    check shellcheck shellcheck .ci/{run,test,timed-test,upgrades,*.sh} tools/xtask/with-madsim deploy/check.sh deploy/aws/setup-node deploy/docker/setup.sh deploy/debian/p*
+    check shellcheck shellcheck .ci/{run,test,timed-test,upgrades,*.sh} tools/xtask/with-* deploy/check.sh deploy/aws/setup-node deploy/docker/setup.sh deploy/debian/p*
     check actionlint actionlint .github/workflows/*.yml
     check hadolint hadolint deploy/docker/Dockerfile
     check docker-compose docker-compose --file deploy/docker/compose.yaml config --quiet

@@ -1,5 +1,6 @@
 //! `cargo sim`: builds the simulator and runs seeds, one process per seed.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Mutex;
@@ -7,13 +8,15 @@ use std::time::Duration;
 
 use self::campaign::Campaign;
 use self::coverage::Coverage;
-use self::simulator::{Error, Run, Simulator};
+use self::simulator::{Error, Outcome, Run, Simulator};
 
 mod audit;
 mod bench;
 mod bugs;
 mod campaign;
 mod coverage;
+mod lines;
+mod llvm;
 mod probes;
 mod real;
 mod rotation;
@@ -32,6 +35,8 @@ cargo sim check FILE..           check client histories for linearizability
 cargo sim audit                  check determinism: run each seed twice and compare the events
 cargo sim bugs [NAME]            plant each known bug and count the seeds needed to find it
 cargo sim coverage               report which fault kinds were injected and which took effect
+cargo sim lines                  report which lines of each module a campaign executes (needs
+                                 llvm-cov and llvm-profdata)
 cargo sim bench [checker|costs]  measure simulation speed, checker speed, or the round trips and
                                  disk flushes per operation
 cargo sim bench scale            measure background traffic and failure detection at 10 to 128 nodes
@@ -41,7 +46,8 @@ cargo sim probes                 list the probes, at which a fault can be inject
 
 options:
   --seeds N        number of seeds; after 768 of the swarm, every fault kind must have taken effect
-                   (defaults: audit 200, bench 20, bugs at most 200 per bug, coverage 768)
+                   (defaults: audit 200, bench 20, bugs at most 200 per bug, coverage 768,
+                   lines 400)
   --from SEED      first seed (default: from the clock; 1 for audit, bench, bugs and coverage)
   --minutes M      time limit (default: 10)
   --scenario NAME  run only this built-in scenario or file in sim/scenarios
@@ -110,6 +116,8 @@ pub(crate) fn main(arguments: Vec<String>) -> ExitCode {
     }
     let result = if options.is_real {
         real::real(&options)
+    } else if options.subcommand.as_deref() == Some("lines") {
+        lines::lines(&options)
     } else {
         let built = if options.is_tuned {
             tuned::build()
@@ -263,6 +271,7 @@ fn campaign(simulator: &Simulator, options: &Options) -> Result<bool, Error> {
         }
     }
     if result.failed.is_empty() || options.keep_going {
+        print_features(result.passed.iter().chain(&result.failed));
         println!("{}", probes.summary());
     }
     println!("{} seeds, {} failed", result.count, result.failed.len());
@@ -271,6 +280,21 @@ fn campaign(simulator: &Simulator, options: &Options) -> Result<bool, Error> {
         println!("the time limit was reached before all seeds ran; raise it with `--minutes`");
     }
     Ok(result.failed.is_empty() && is_complete && (!checks_coverage || coverage.is_good()))
+}
+
+/// Prints how many of the runs each feature has had.
+fn print_features<'a>(runs: impl Iterator<Item = &'a Outcome>) {
+    let mut counts = BTreeMap::<&str, u64>::new();
+    for feature in
+        runs.filter_map(|run| run.text.lines().find_map(|it| it.strip_prefix("feature: ")))
+    {
+        *counts.entry(feature).or_default() += 1;
+    }
+
+    let counts = Vec::from_iter(counts.iter().map(|(name, count)| format!("{name} {count}")));
+    if !counts.is_empty() {
+        println!("Seeds by feature: {}.", counts.join(", "));
+    }
 }
 
 #[expect(clippy::disallowed_methods, reason = "picks a new seed, which is printed")]
@@ -381,6 +405,7 @@ fn validate(options: Options) -> Result<Options, String> {
         "check",
         "coverage",
         "help",
+        "lines",
         "probes",
         "replay",
         "scenarios",

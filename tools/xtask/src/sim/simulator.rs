@@ -85,6 +85,8 @@ pub(crate) struct Simulator {
     root: PathBuf,
     /// Directory for the simulator's output files, which are not checked in.
     target: PathBuf,
+    /// The pattern for the files of an instrumented binary.
+    counters: Option<PathBuf>,
 }
 
 /// Returns the repository root at run time. This binary may have been built in another checkout.
@@ -141,9 +143,31 @@ impl Simulator {
         dir: &Path,
         flags: &[&str],
     ) -> Result<Simulator, Error> {
+        Simulator::build_by(Command::new(cargo_path()), profile, dir, flags)
+    }
+
+    /// Builds a simulator whose runs add their line counts to files in `counters`.
+    pub(crate) fn build_counting(counters: &Path) -> Result<Simulator, Error> {
+        let mut cargo = Command::new(cargo_path());
+        cargo.env("RUSTC_WORKSPACE_WRAPPER", root().join("tools/xtask/with-coverage"));
+        let built = Simulator::build_by(cargo, "sim", &target(&root()), &[])?;
+
+        // The next plain build replaces the binary.
+        let binary = built.dir("lines").join("evenkeel-sim");
+        let copied = std::fs::copy(&built.binary, &binary);
+        copied.map_err(|error| Error(format!("cannot write {}: {error}", binary.display())))?;
+        Ok(Simulator { binary, counters: Some(counters.join("%4m.profraw")), ..built })
+    }
+
+    fn build_by(
+        mut cargo: Command,
+        profile: &str,
+        dir: &Path,
+        flags: &[&str],
+    ) -> Result<Simulator, Error> {
         let root = root();
         let target = target(&root).join("sim");
-        let status = Command::new(cargo_path())
+        let status = cargo
             .args(["build", "--quiet", "--package", "evenkeel-sim", "--bin", "evenkeel-sim"])
             .args(["--profile", profile])
             .current_dir(&root)
@@ -156,7 +180,7 @@ impl Simulator {
             return Err(Error("the simulator failed to build; see above".to_owned()));
         }
         let binary = dir.join(profile).join("evenkeel-sim");
-        Ok(Simulator { binary, root, target })
+        Ok(Simulator { binary, root, target, counters: None })
     }
 
     /// Runs a listing subcommand, such as `bugs` or `scenarios`, and returns its lines.
@@ -169,6 +193,10 @@ impl Simulator {
             return Err(Error(format!("{text}{}", String::from_utf8_lossy(&output.stderr))));
         }
         Ok(text.lines().map(str::to_owned).collect())
+    }
+
+    pub(crate) fn binary(&self) -> &Path {
+        &self.binary
     }
 
     /// Returns the repository root.
@@ -262,6 +290,7 @@ impl Simulator {
         let mut command = Command::new("timeout");
         command.arg(REAL_TIME_MAX.as_secs().to_string()).arg(&self.binary).args(arguments);
         command.stdin(Stdio::null()).envs(ALLOCATOR);
+        command.envs(self.counters.iter().map(|pattern| ("LLVM_PROFILE_FILE", pattern)));
         command
     }
 

@@ -2,11 +2,11 @@
 //! optimized binary produces the same events. It takes two builds, so it pays off only for long
 //! runs.
 
-use std::ffi::OsStr;
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 
+use super::llvm;
 use super::simulator::{self, CAMPAIGN_PROFILE, Error, Run, Simulator};
 
 /// Training workload: scenarios and the number of seeds for each.
@@ -28,7 +28,7 @@ pub(super) fn build() -> Result<Simulator, Error> {
 }
 
 fn collect_profile(dir: &Path, profile: &Path) -> Result<(), Error> {
-    let tool = profdata()?;
+    let tool = llvm::tool("llvm-profdata")?;
     eprintln!("building an instrumented simulator, then an optimized one; each takes minutes");
     let raw_profiles = dir.join("counts");
     let flag = format!("-Cprofile-generate={}", raw_profiles.display());
@@ -54,43 +54,4 @@ fn collect_profile(dir: &Path, profile: &Path) -> Result<(), Error> {
     }
     let _none = fs::remove_file(profile);
     Err(Error::new(format!("{} failed to merge the profiles; see above", tool.display())))
-}
-
-/// Finds an `llvm-profdata` of the same LLVM version as rustc, in the toolchain or on `PATH`. Other
-/// versions cannot read the profiles.
-fn profdata() -> Result<PathBuf, Error> {
-    const NAME: &str = "llvm-profdata";
-    let wanted = llvm_of(&stdout_of("rustc", &["-vV"])).unwrap_or_default();
-    let libraries = PathBuf::from(stdout_of("rustc", &["--print", "target-libdir"]).trim());
-    let tools = [libraries.with_file_name("bin").join(NAME), NAME.into()];
-    let fits = |tool: &PathBuf| llvm_of(&stdout_of(tool, &["merge", "--version"])) == Some(wanted);
-    tools.into_iter().find(fits).ok_or_else(|| {
-        Error::new(format!(
-            "--tuned needs {NAME} of LLVM {wanted}: `rustup component add llvm-tools`"
-        ))
-    })
-}
-
-/// Returns a program's stdout, or an empty string if it cannot be run.
-fn stdout_of(program: impl AsRef<OsStr>, arguments: &[&str]) -> String {
-    let output = Command::new(program).args(arguments).output();
-    output.map(|output| String::from_utf8_lossy(&output.stdout).into_owned()).unwrap_or_default()
-}
-
-/// Parses the major LLVM version from a tool's version output.
-fn llvm_of(version_output: &str) -> Option<u32> {
-    let (_, version) = version_output.split_once("LLVM version")?;
-    version.trim_start_matches([':', ' ']).split('.').next()?.parse().ok()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::llvm_of;
-
-    #[test]
-    fn the_llvm_version_is_parsed() {
-        assert_eq!(llvm_of("release: 1.95.0\nLLVM version: 22.1.2\n"), Some(22));
-        assert_eq!(llvm_of("Debian LLVM version 14.0.6\n  Optimized build.\n"), Some(14));
-        assert_eq!(llvm_of(""), None);
-    }
 }
