@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use evenkeel_core::consensus::{LogIndex, Micros};
@@ -33,6 +34,15 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A disk with an operation pending for longer than this counts as unresponsive.
 const DISK_WAIT_MAX: Micros = Micros(200_000);
+
+/// Each run has its own process.
+static EVENT_COUNT_MAX: AtomicU64 = AtomicU64::new(u64::MAX);
+
+/// Makes the run of this process fail soon after this many events.
+#[doc(hidden)]
+pub fn limit_events(count_max: u64) {
+    EVENT_COUNT_MAX.store(count_max, Ordering::Relaxed);
+}
 
 /// The state of the periodic checks.
 #[derive(Debug, Default)]
@@ -67,6 +77,7 @@ pub(crate) async fn run(world: Rc<World>) {
 
 impl World {
     fn monitor(&self) {
+        self.check_event_count();
         self.check_memory();
         self.check_epochs();
         self.count_clock_alarms();
@@ -77,6 +88,13 @@ impl World {
             self.track_lag();
             self.check_leaders();
             self.check_free_space();
+        }
+    }
+
+    fn check_event_count(&self) {
+        let count_max = EVENT_COUNT_MAX.load(Ordering::Relaxed);
+        if count_max < simulated::record::event_count() {
+            self.fail("limit", format!("the run has more than {count_max} events"), Vec::new());
         }
     }
 

@@ -26,6 +26,7 @@ evenkeel-sim run SEED [--scenario NAME] [--mode MODE] [--faults ORIGIN,..] [--pl
                       [--timeline FILE] [--capsule FILE [--requests|--for-replay]] [--sites] [--brief]
                       [--without-rules]
 evenkeel-sim replay FILE [--story] [--log] [--record FILE] [--timeline FILE] [--brief] [--healthy]
+                    [--events N]
 evenkeel-sim shrink SEED|FILE [--scenario NAME] [--planted BUG] [--seconds S] [--jobs N] [--enough]
                     --out FILE
 evenkeel-sim plan SEED [--scenario NAME]
@@ -319,6 +320,7 @@ fn parse(arguments: &[String]) -> Result<Options, String> {
             "--timeline" => options.outputs.timeline = Some(value()?.clone()),
             "--capsule" => options.outputs.repro = Some(value()?.clone()),
             "--until" => options.until_ms = Some(number(value()?)?),
+            "--events" => simulation::limit_events(number(value()?)?),
             "--out" => options.out = Some(value()?.clone()),
             "--seconds" => options.time_max = Duration::from_secs(number(value()?)?),
             "--enough" => options.stops_when_small = true,

@@ -44,8 +44,3 @@ pub(crate) fn reserve(nodes: u16) {
         file.write_all(format!("{test} {}\n", start.elapsed().as_secs_f32()).as_bytes()).unwrap();
     }
 }
-
-/// Waits until no other test runs a node, for a test that depends on timing.
-pub(crate) fn reserve_all() {
-    reserve(u16::MAX);
-}

@@ -39,13 +39,13 @@ const RETAINED_FEW: u64 = 2;
 /// The earliest end of a run is searched among this many parts of its duration, then again within
 /// the result.
 const END_PARTS: u32 = 8;
-/// A run that takes longer than this in real time is considered stuck.
-const REAL_TIME_MAX: Duration = Duration::from_secs(180);
 
-/// An edited run may take twice as long as the original, plus this.
-const TIMEOUT: Duration = Duration::from_secs(2);
-/// Share of the time budget for the search. The rest is reserved for the replays.
-const SEARCH_PERCENT: u32 = 94;
+/// An edited run may have twice as many events as the original, plus this.
+const EXTRA_EVENTS: u64 = 200_000;
+/// The search may spend this many events for each of its `--seconds`, which is about what two cores run.
+const EVENTS_PER_SECOND: u64 = 200_000;
+/// Delta debugging offers this many candidates at a time.
+const WIDTH: usize = 8;
 
 /// Shrinks the failure of a seed or a repro file, and writes the result.
 pub(super) fn shrink(options: &Options) -> Result<ExitCode, String> {
@@ -122,7 +122,7 @@ fn run_with_log(arguments: Vec<&str>) -> Result<Option<(Repro, String)>, String>
     let file = Scratch::new("found.json");
     let path = file.0.to_string_lossy();
     let arguments = [arguments, vec!["--brief", "--requests", "--capsule", &path]].concat();
-    let line = trials::line(&arguments, REAL_TIME_MAX).map_err(cannot_try)?;
+    let line = trials::line(&arguments).map_err(cannot_try)?;
     let Ok(text) = fs::read_to_string(&file.0) else { return Ok(None) };
     Repro::parse(&text).map(|found| Some((found, line)))
 }
@@ -133,6 +133,11 @@ fn cannot_try(error: io::Error) -> String {
         "cannot run trials in {}: {error}; set TMPDIR to another directory",
         directory.display()
     )
+}
+
+/// Returns a stream for one list of candidates. How many of those are drawn depends on the number of jobs.
+fn fork(random: &mut Random) -> Random {
+    Random::new(random.next_u64(), "candidates")
 }
 
 fn is_small(repro: &Repro) -> bool {
@@ -178,7 +183,8 @@ struct Shrinker {
     found: Plan,
     trials: Trials,
     begun: Instant,
-    time_max: Duration,
+    /// The events that the search may spend.
+    budget: u64,
     /// See `Options::stops_when_small`.
     stops_when_small: bool,
     /// Set when the search stops: the result is small enough, or trials cannot run.
@@ -190,15 +196,14 @@ struct Shrinker {
 impl Shrinker {
     fn new(options: &Options, (found, line): (&Repro, &str), begun: Instant) -> Shrinker {
         let Options { jobs, time_max, stops_when_small, .. } = *options;
-        let (timeout, end) =
-            (2 * begun.elapsed() + TIMEOUT, begun + time_max * SEARCH_PERCENT / 100);
-        let trials = Trials { jobs, timeout, last_start: begun, end, count: 0 };
+        let events_max = 2 * trials::events(line).unwrap_or(0) + EXTRA_EVENTS;
+        let trials = Trials { jobs, events_max, spent: 0, allowed: 0, count: 0 };
         Shrinker {
             class: class(line),
             found: found.plan.clone(),
             trials,
             begun,
-            time_max,
+            budget: time_max.as_secs().saturating_mul(EVENTS_PER_SECOND),
             stops_when_small,
             ended: None,
             known: None,
@@ -255,7 +260,7 @@ impl Shrinker {
             // Repeating the same steps would give the same result.
             if reduced_size != Some(size(&small)) && self.allow(15) {
                 small = self.remove_parts(small, 0);
-                reduced_size = self.has_time().then(|| size(&small));
+                reduced_size = self.has_budget().then(|| size(&small));
             } else if self.allow(15) {
                 while let Some(other) =
                     self.restart(&large, &mut random).filter(|_| !is_small(&small))
@@ -278,6 +283,7 @@ impl Shrinker {
     /// Incremental steps stop at a local minimum. Restarts them with another seed and other
     /// requests, to reach a different one.
     fn restart(&mut self, large: &Repro, random: &mut Random) -> Option<Repro> {
+        let mut random = fork(random);
         let other = || {
             let mut other = large.clone();
             other.plan.seed = random.next_u64() >> 20;
@@ -289,14 +295,15 @@ impl Shrinker {
         Some(self.remove_parts(other, 0))
     }
 
-    /// Gives the next step `percent` of the total time budget. Returns true if any time is left.
+    /// Gives the next step `percent` of the budget. Returns true if any of it is left.
     fn allow(&mut self, percent: u32) -> bool {
-        self.trials.last_start = self.trials.end.min(now() + self.time_max * percent / 100);
-        self.has_time()
+        let share = self.budget / 100 * u64::from(percent);
+        self.trials.allowed = self.budget.min(self.trials.spent.saturating_add(share));
+        self.has_budget()
     }
 
-    fn has_time(&self) -> bool {
-        self.ended.is_none() && now() < self.trials.last_start
+    fn has_budget(&self) -> bool {
+        self.ended.is_none() && self.trials.spent < self.trials.allowed
     }
 
     /// Prints progress.
@@ -313,7 +320,7 @@ impl Shrinker {
 
     /// Returns the first candidate that fails the same way. Several are tried in parallel.
     fn first_good(&mut self, candidates: impl IntoIterator<Item = Repro>) -> Option<Good> {
-        if !self.has_time() {
+        if !self.has_budget() {
             return None;
         }
         let is_good = |line: &str| class(line) == self.class;
@@ -442,7 +449,7 @@ impl Shrinker {
     /// Like `minimise`, but removes idle time after each pass so that later passes are faster.
     fn remove_requests(&mut self, mut small: Repro, more_seeds: u64) -> Repro {
         let mut length = small.requests.as_ref().map_or(0, Vec::len).div_ceil(2);
-        while 1 < length && self.has_time() {
+        while 1 < length && self.has_budget() {
             small = self.edit_requests(small, more_seeds, |requests, attempt| {
                 sweep(requests, length, attempt);
             });
@@ -478,8 +485,9 @@ impl Shrinker {
     /// Tries random, much smaller runs built from the same parts; see `candidates`.
     fn sample_candidate(&mut self, mut small: Repro, random: &mut Random) -> Repro {
         while !is_small(&small)
+            && let mut own = fork(random)
             && let Some(good) =
-                self.first_good(iter::repeat_with(|| sample_candidate(&small, random)))
+                self.first_good(iter::repeat_with(|| sample_candidate(&small, &mut own)))
         {
             let plain = with_small_values(&good.repro);
             small = self.prefer(good.repro, seeds(&plain, 1));
@@ -492,7 +500,9 @@ impl Shrinker {
     /// Moves from one failing mutation to the next; see `mutations`.
     fn mutate(&mut self, mut small: Repro, large: &Repro, random: &mut Random) -> Repro {
         while !is_small(&small)
-            && let Some(good) = self.first_good(iter::repeat_with(|| mutate(&small, large, random)))
+            && let mut own = fork(random)
+            && let Some(good) =
+                self.first_good(iter::repeat_with(|| mutate(&small, large, &mut own)))
         {
             small = self.truncate(good.repro);
         }
@@ -556,8 +566,7 @@ impl Shrinker {
     /// their summary line.
     fn verify(&mut self, small: &Repro) -> io::Result<(usize, String)> {
         self.ended.take().transpose()?;
-        let end = now() + REAL_TIME_MAX;
-        self.trials = Trials { timeout: REAL_TIME_MAX, last_start: end, end, ..self.trials };
+        self.trials.allowed = u64::MAX;
         let mut lines = Vec::new();
         self.trials.first(iter::repeat_n(small.clone(), REPLAY_COUNT), |line| {
             lines.extend((class(line) == self.class).then(|| line.to_owned()));
@@ -590,6 +599,6 @@ impl<T: Clone> Try<T> for Parts<'_, T> {
     }
 
     fn width(&self) -> usize {
-        if self.shrinker.has_time() { 4 * self.shrinker.trials.jobs } else { 0 }
+        if self.shrinker.has_budget() { WIDTH } else { 0 }
     }
 }

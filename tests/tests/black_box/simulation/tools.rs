@@ -6,14 +6,10 @@ use std::path::{Path, PathBuf};
 use serde_json::{Value, json};
 
 use super::planted_bugs::Row;
-use super::{check_all, checker, command, output_of, sim, simulator, value};
-use crate::node_budget;
+use super::{check_all, checker, command, sim, value};
 
-/// Shrinking limits the real time of its trials, so it runs alone and at the normal priority.
 fn shrink(arguments: &[&str]) -> (bool, String) {
-    let mut command = std::process::Command::new(simulator());
-    node_budget::reserve_all();
-    output_of(command.arg("shrink").args(arguments).args(["--enough", "--seconds", "300"]))
+    sim(&[&["shrink"], arguments, &["--enough", "--seconds", "300"]].concat())
 }
 
 fn read_repro(path: &str) -> Value {
@@ -106,7 +102,7 @@ fn a_closed_stdout_causes_no_panic() {
 }
 
 /// The result has few faults and requests, fails the same way in all ten replays, and replays from
-/// its file alone.
+/// its file alone. It does not depend on the number of jobs.
 #[test]
 #[ignore = "ci"]
 fn a_failure_shrinks() {
@@ -125,6 +121,10 @@ fn a_failure_shrinks() {
     let (is_ok, again) = sim(&["replay", path]);
     assert!(!is_ok, "{again}");
     assert_eq!(value(&first, "oracle"), value(&again, "oracle"), "{again}");
+
+    let with_two_jobs = read_repro(path);
+    let (is_ok, text) = shrink(&[&seed, "--planted", BUG, "--out", path, "--jobs", "1"]);
+    assert!(is_ok && read_repro(path) == with_two_jobs, "{text}");
 }
 
 /// Shrinks a failure that only the command model sees. Its requests are counted, and the run
@@ -194,23 +194,33 @@ fn the_documented_example_fails() {
     assert!(!is_ok && value(&text, "oracle") == oracle, "{text}");
 }
 
-/// Each file in `testdata/shrunk` with a planted bug fails with its recorded checker. A file
-/// without one records a fixed bug and must pass.
+/// Each file in `testdata/shrunk` passes without a planted bug, and fails with its own if it has one. Changes to
+/// the node change the timing, so other seeds of the file are tried too.
 #[test]
 #[ignore = "ci"]
 fn the_shrunk_failures_replay() {
+    const SEED_COUNT: u64 = 1_000;
     let directory = Path::new("../sim/testdata/shrunk"); // Tests run in the package directory.
-    let mut files: Vec<PathBuf> =
-        std::fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path()).collect();
-    files.sort();
+    let files = Vec::from_iter(std::fs::read_dir(directory).unwrap().map(|it| it.unwrap().path()));
     assert!(files.len() >= 3, "regression files are missing: {}", files.len());
-    for file in files {
-        let repro: Value = serde_json::from_str(&std::fs::read_to_string(&file).unwrap()).unwrap();
-        let (is_ok, text) = sim(&["replay", file.to_str().unwrap()]);
-        let wanted = repro["planted"].as_str().map(|_| repro["oracle"].as_str().unwrap());
-        assert_eq!(checker(&text), wanted, "{}:\n{text}", file.display());
-        assert_eq!(is_ok, wanted.is_none(), "{}:\n{text}", file.display());
-    }
+
+    check_all(&files, |file| {
+        let (is_ok, text) = sim(&["replay", file.to_str().unwrap(), "--healthy"]);
+        is_ok.then_some(()).ok_or_else(|| format!("{}:\n{text}", file.display()))?;
+
+        let mut repro = read_repro(file.to_str().unwrap());
+        let first_seed = repro["plan"]["seed"].as_u64().unwrap();
+        let copy = scratch(file.file_name().unwrap().to_str().unwrap());
+        let has_bug = repro["planted"].is_string();
+        let fails = |number: u64| {
+            repro["plan"]["seed"] = json!(first_seed ^ number << 32);
+            std::fs::write(&copy, repro.to_string()).unwrap();
+            let (_, text) = sim(&["replay", copy.to_str().unwrap(), "--brief"]);
+            checker(&text) == repro["oracle"].as_str()
+        };
+        let is_valid = !has_bug || (0..SEED_COUNT).any(fails);
+        is_valid.then_some(()).ok_or_else(|| format!("{} no longer fails", file.display()))
+    });
 }
 
 /// The leader has a slow clock and is isolated, with enough clients that some are not blocked in a

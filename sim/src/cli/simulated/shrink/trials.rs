@@ -1,8 +1,9 @@
 //! Runs candidates in child processes, up to one per core at a time.
 //!
-//! **Invariant.** Of the candidates that finish in time, the first matching one in list order is
-//! taken, whichever finishes first. No process or file outlives its trial.
+//! **Invariant.** The results count in list order, and all limits are in events. So the outcome depends neither on
+//! the number of cores nor on their load. No process or file outlives its trial.
 
+use std::collections::VecDeque;
 use std::fs::{self, File};
 use std::io;
 use std::path::PathBuf;
@@ -13,6 +14,12 @@ use evenkeel_sim::reports::repro::Repro;
 
 /// Interval for polling the children. The smallest runs take ten times as long.
 const PAUSE: Duration = Duration::from_micros(500);
+/// A run that takes longer than this in real time is stuck, without making events.
+const REAL_TIME_MAX: Duration = Duration::from_secs(600);
+/// Starting and checking a run costs as much as this many events.
+const START_EVENTS: u64 = 4_000;
+/// While the oldest trial runs, each job may finish this many later ones.
+const TRIALS_AHEAD_PER_JOB: usize = 4;
 
 /// A temporary file that is deleted on drop.
 pub(super) struct Scratch(pub(super) PathBuf);
@@ -37,7 +44,7 @@ struct Trial {
 }
 
 impl Trial {
-    fn begin(number: usize, arguments: &[&str], end: Instant) -> io::Result<Trial> {
+    fn begin(number: usize, arguments: &[&str]) -> io::Result<Trial> {
         let output = Scratch::new(&format!("{number}.txt"));
         let child = Command::new(std::env::current_exe()?)
             .args(arguments)
@@ -45,7 +52,7 @@ impl Trial {
             .stdout(File::create(&output.0)?)
             .stderr(Stdio::null())
             .spawn()?;
-        Ok(Trial { child, output, end })
+        Ok(Trial { child, output, end: now() + REAL_TIME_MAX })
     }
 
     /// Returns the summary line followed by the failure message, or `None` while the child is
@@ -69,8 +76,8 @@ impl Drop for Trial {
 }
 
 /// Runs this binary with these arguments and returns its summary line, or an empty one on timeout.
-pub(super) fn line(arguments: &[&str], time_max: Duration) -> io::Result<String> {
-    let mut trial = Trial::begin(0, arguments, now() + time_max)?;
+pub(super) fn line(arguments: &[&str]) -> io::Result<String> {
+    let mut trial = Trial::begin(0, arguments)?;
     loop {
         match trial.line()? {
             Some(line) => return Ok(line),
@@ -79,16 +86,21 @@ pub(super) fn line(arguments: &[&str], time_max: Duration) -> io::Result<String>
     }
 }
 
+/// Returns the number of events in a summary line.
+pub(super) fn events(line: &str) -> Option<u64> {
+    super::value(line, "events")?.parse().ok()
+}
+
 /// The limits and the count of trials.
 pub(super) struct Trials {
     pub(super) jobs: usize,
-    /// Maximum real time per trial.
-    pub(super) timeout: Duration,
-    /// No trial runs past this instant.
-    pub(super) end: Instant,
-    /// No trial starts after this instant.
-    pub(super) last_start: Instant,
-    /// Number of trials started.
+    /// A trial ends after this many events.
+    pub(super) events_max: u64,
+    /// The events of the trials that have counted.
+    pub(super) spent: u64,
+    /// No further trial counts once `spent` has reached this.
+    pub(super) allowed: u64,
+    /// Number of trials that have counted.
     pub(super) count: usize,
 }
 
@@ -100,57 +112,68 @@ pub(super) struct Good {
     pub(super) line: String,
 }
 
+/// A candidate that has been started.
+struct Started {
+    index: usize,
+    repro: Repro,
+    trial: Trial,
+    _file: Scratch,
+    /// `None` while it runs.
+    line: Option<String>,
+}
+
 impl Trials {
     /// Returns the first candidate whose summary line satisfies `is_good`. `candidates` may be
-    /// infinite.
+    /// infinite, and more of them are taken than count.
     pub(super) fn first(
         &mut self,
         candidates: impl IntoIterator<Item = Repro>,
         mut is_good: impl FnMut(&str) -> bool,
     ) -> io::Result<Option<Good>> {
         let mut candidates = candidates.into_iter().enumerate().fuse();
-        let mut running: Vec<(usize, Repro, Trial, Scratch)> = Vec::new();
-        let mut good = None;
-        loop {
-            let mut at = 0;
-            while let Some((_, _, trial, _)) = running.get_mut(at) {
-                let Some(line) = trial.line()? else {
-                    at += 1;
-                    continue;
-                };
-                let (index, repro, ..) = running.remove(at);
-                if is_good(&line) {
-                    running.truncate(at);
-                    good = Some(Good { index, repro, line });
-                }
+        let mut started = VecDeque::<Started>::new();
+        while self.spent < self.allowed {
+            for running in started.iter_mut().filter(|it| it.line.is_none()) {
+                running.line = running.trial.line()?;
             }
-            while good.is_none()
-                && running.len() < self.jobs
-                && now() < self.last_start
+
+            if let Some(Started { index, repro, line: Some(line), .. }) =
+                started.pop_front_if(|oldest| oldest.line.is_some())
+            {
+                self.count += 1;
+                self.spent += START_EVENTS + events(&line).unwrap_or(self.events_max);
+                if is_good(&line) {
+                    return Ok(Some(Good { index, repro, line }));
+                }
+                continue;
+            }
+
+            while started.iter().filter(|it| it.line.is_none()).count() < self.jobs
+                && started.len() < TRIALS_AHEAD_PER_JOB * self.jobs
                 && let Some((index, repro)) = candidates.next()
             {
-                let (trial, file) = self.begin(&repro)?;
-                running.push((index, repro, trial, file));
+                started.push_back(self.start(index, repro)?);
             }
-            if running.is_empty() {
-                return Ok(good);
+            if started.is_empty() {
+                break;
             }
             pause();
         }
+        Ok(None)
     }
 
-    fn begin(&mut self, repro: &Repro) -> io::Result<(Trial, Scratch)> {
-        self.count += 1;
-        let file = Scratch::new(&format!("{}.json", self.count));
+    fn start(&self, index: usize, repro: Repro) -> io::Result<Started> {
+        let file = Scratch::new(&format!("{index}.json"));
         fs::write(&file.0, repro.print())?;
-        let end = self.end.min(now() + self.timeout);
-        let trial =
-            Trial::begin(self.count, &["replay", &file.0.to_string_lossy(), "--brief"], end)?;
-        Ok((trial, file))
+
+        let path = file.0.to_string_lossy();
+        let events_max = self.events_max.to_string();
+        let trial = Trial::begin(index, &["replay", &path, "--brief", "--events", &events_max])?;
+        Ok(Started { index, repro, trial, _file: file, line: None })
     }
 }
 
-#[expect(clippy::disallowed_methods, reason = "the shrinking budget is real time")]
+#[expect(clippy::disallowed_methods, reason = "detects a stuck run, and measures the search")]
 pub(super) fn now() -> Instant {
     Instant::now()
 }
