@@ -4,6 +4,8 @@
 #[cfg(madsim)]
 pub(crate) mod active_faults;
 pub mod buggify;
+#[cfg(madsim)]
+mod chains;
 pub mod disk;
 pub mod fault;
 pub mod fault_windows;

@@ -58,6 +58,21 @@ impl Random {
         &choices[self.below(choices.len() as u64) as usize]
     }
 
+    /// Returns one of `choices`, each of which has a name and a weight, without advancing this stream. A new choice
+    /// takes its share of the seeds, and changes the result of no other.
+    pub(crate) fn pick_by_name<T, N: AsRef<str>>(
+        &self,
+        choices: impl IntoIterator<Item = T>,
+        describe: impl Fn(&T) -> (N, u32),
+    ) -> T {
+        let score = |choice: &T| {
+            let (name, weight) = describe(choice);
+            let mut own = self.child(name.as_ref());
+            (0..weight).map(|_| own.next_u64()).max()
+        };
+        choices.into_iter().max_by_key(score).expect("there is a choice")
+    }
+
     /// Shuffles `items` (Fisher-Yates).
     pub fn shuffle<T>(&mut self, items: &mut [T]) {
         for index in (1..items.len()).rev() {
@@ -124,6 +139,16 @@ mod tests {
         assert_eq!(first.next_u64(), second.next_u64());
         assert_ne!(first.next_u64(), Random::new(7, "disk 2").next_u64());
         assert_ne!(first.next_u64(), Random::new(8, "disk 1").next_u64());
+    }
+
+    #[test]
+    fn a_new_choice_takes_its_share_and_changes_no_other_result() {
+        let all = [("one", 1), ("two", 2), ("new", 1)];
+        let pick = |seed, count| *Random::new(seed, "test").pick_by_name(&all[..count], |it| **it);
+        let changed = Vec::from_iter((0..1_000).filter(|seed| pick(*seed, 2) != pick(*seed, 3)));
+
+        assert!((200..300).contains(&changed.len()), "{}", changed.len());
+        assert!(changed.iter().all(|seed| pick(*seed, 3).0 == "new"));
     }
 
     #[test]

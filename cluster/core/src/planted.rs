@@ -83,6 +83,12 @@ planted_bugs! {
     RunOvertakes => "node/run-overtakes",
     /// The commands of a run are repeated after an unknown outcome.
     RunRepeated => "node/run-repeated",
+    /// A primary answers a read at once, although it shows a write that a replica lacks.
+    ReadNotHeld => "node/read-not-held",
+    /// Nothing looks for spilled keys that have expired.
+    ExpirySweepOff => "node/expiry-sweep-off",
+    /// An export leaves out the entries that its log does not show to be committed.
+    ExportStopsAtCommit => "node/export-stops-at-commit",
     /// `HGETALL` and `HSCAN` return an expired field until it is purged.
     ExpiredFieldListed => "node/expired-field-listed",
     /// A transaction across shards commits although a field that it has read has expired since.

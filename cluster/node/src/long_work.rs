@@ -13,7 +13,7 @@ use evenkeel_runtime as runtime;
 use evenkeel_runtime::clock::monotonic_us;
 use tokio::sync::oneshot;
 
-use crate::diagnostics::buggify::{BuggifyPoint, buggify};
+use crate::diagnostics::buggify::{BuggifyPoint, buggify_at};
 
 /// A request is long once it has processed this many bytes, which takes about a millisecond.
 const LONG_SIZE: usize = 256 * 1024;
@@ -130,11 +130,11 @@ impl LongWork {
 
 /// Simulated requests are small and take no time.
 fn limit(size: usize) -> usize {
-    if buggify(BuggifyPoint::KeyByKey) { size / 128 } else { size }
+    if buggify_at(BuggifyPoint::KeyByKey, "long-work-size") { size / 128 } else { size }
 }
 
 fn is_over(turn_us: u64) -> bool {
-    turn_us + TURN_US < monotonic_us() || buggify(BuggifyPoint::KeyByKey)
+    turn_us + TURN_US < monotonic_us() || buggify_at(BuggifyPoint::KeyByKey, "long-work-turn")
 }
 
 #[cfg(test)]

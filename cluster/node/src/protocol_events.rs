@@ -3,6 +3,7 @@
 //!
 //! Without the feature `planted-bugs`, no event is ever built.
 
+use std::borrow::Cow;
 use std::cell::Cell;
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ use evenkeel_core::consensus::{Effect, LogIndex};
 use evenkeel_core::placement::PlacementMap;
 use evenkeel_core::placement::catalog::{CatalogCommand, Consistency, KeyspaceId, ShardId};
 use evenkeel_core::placement::rebalance::{Observed, Step};
-use evenkeel_core::primary_replica::Serving;
+use evenkeel_core::primary_replica::{Process, Round, Serving};
 use evenkeel_core::probes::Probe;
 use evenkeel_core::replica::Replica;
 use evenkeel_engine::batch::Batch;
@@ -31,6 +32,12 @@ pub enum ProtocolEvent<'a> {
         effect: &'a Effect,
     },
     Applied(&'a AppliedEntry<'a>),
+    /// A copy of a disk has this entry, which its node had applied.
+    EntryCopied {
+        group: u32,
+        index: LogIndex,
+        payload: &'a [u8],
+    },
     /// A leader reads keys for a transaction, at this applied index.
     KeysRead {
         id: u64,
@@ -54,6 +61,7 @@ pub enum ProtocolEvent<'a> {
     Serving(ShardId, Serving),
     /// A primary, whose map has the second epoch, counts an acknowledgement from a map with the first.
     AckCounted(u64, u64),
+    Stream(StreamEvent<'a>),
     /// The node deletes its copy of such a shard, under this map.
     CopyDiscarded(ShardId, &'a PlacementMap),
     /// A primary proposes a successor while prepared transactions have this many keys in the shard.
@@ -79,6 +87,7 @@ pub enum ProtocolEvent<'a> {
 pub struct AppliedEntry<'a> {
     pub group: u32,
     pub index: LogIndex,
+    pub payload: &'a [u8],
     pub time_ms: u64,
     pub bounds: Option<Bounds>,
     /// A digest of the bounds, intents, decisions and fence.
@@ -90,6 +99,33 @@ pub struct AppliedEntry<'a> {
     /// The session and the sequence number, if the write has them.
     pub request: Option<(u64, u64)>,
     pub record: Option<transaction::Record>,
+}
+
+/// A step of a write in a primary-replica shard, from its execution to its reply.
+pub enum StreamEvent<'a> {
+    /// A primary has added a change to its streams, in this round.
+    Changed(Term, Subject<'a>, Round),
+    /// A replica applies this round of a primary's stream.
+    Applied { primary: Process, replica: Process, round: Round },
+    /// A primary has a reply that rests on these subjects. It sends that at once, or once a round is committed.
+    Executed { term: Term, subjects: &'a [Subject<'a>], awaits: Option<Round> },
+    /// A primary sends the replies that have waited for this round or an earlier one.
+    Committed(Term, Round),
+}
+
+/// The time in which one process is the primary of a shard.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Term {
+    pub shard: ShardId,
+    pub primary: Process,
+    pub epoch: u64,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Subject<'a> {
+    Key(Cow<'a, [u8]>),
+    /// The decision or the applied outcome of the transaction with this id.
+    Outcome(u64),
 }
 
 pub enum VersionEvent<'a> {

@@ -4,6 +4,9 @@
 //! | module | what must hold |
 //! | --- | --- |
 //! | `disk_copies` | state that is recovered from a copy of a disk equals the running state |
+//! | `expiry` | expired keys are deleted although nobody reads them |
+//! | `disruptions`, `inventory` | a restart or a drain changes no key |
+//! | `exports` | the exports of the disks have the keys that clients see |
 //! | `keys` | each key that was used answers promptly through each node, and can be deleted |
 //! | `tables` | without keys and clients, every table is back at its initial size |
 
@@ -15,6 +18,10 @@ use crate::simulation::World;
 use crate::simulation::check_phase::CONNECT_TIMEOUT;
 
 pub(crate) mod disk_copies;
+mod disruptions;
+pub(crate) mod expiry;
+mod exports;
+mod inventory;
 mod keys;
 pub(crate) mod tables;
 
@@ -23,6 +30,7 @@ pub(crate) async fn run(world: &Rc<World>) {
     evenkeel_node::buggify::disable_message_loss();
     simulated::sleep_true(CONNECT_TIMEOUT).await;
     disk_copies::check(world).await;
+    disruptions::check(world).await;
     keys::check(world).await;
     tables::check(world).await;
 }

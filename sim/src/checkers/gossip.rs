@@ -13,7 +13,7 @@ use crate::simulation::check_phase::{CONNECT_TIMEOUT, CONVERGE_TIMEOUT, converge
 use crate::simulation::{World, host_name};
 
 const WORKLOAD: NamedWorkload = NamedWorkload::Gossip;
-/// Five seconds on a clock that runs at half speed.
+/// Five seconds on a clock that runs at half speed. A longer failure timeout slows gossip in proportion.
 const TIMEOUT: Duration = Duration::from_secs(10);
 const BROKEN_LINK_DURATION: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -56,10 +56,11 @@ pub(crate) async fn wait_until_none(
     world: &World,
     is_wrong: impl Fn(NodeIndex, Liveness) -> bool,
 ) -> Result<(), String> {
-    let deadline_ns = simulated::now_ns() + TIMEOUT.as_nanos() as u64;
+    let timeout = TIMEOUT * world.plan.knobs.detection_factor();
+    let deadline_ns = simulated::now_ns() + timeout.as_nanos() as u64;
     while let Some(view) = find(world, &is_wrong) {
         if deadline_ns <= simulated::now_ns() {
-            return Err(format!("after {TIMEOUT:?}, {view}"));
+            return Err(format!("after {timeout:?}, {view}"));
         }
         simulated::sleep_true(POLL_INTERVAL).await;
     }

@@ -3,10 +3,12 @@
 //!
 //! **Invariant.** A checker keeps its own model, and has no effect on the run.
 
+use std::collections::BTreeMap;
+
 use evenkeel_core::consensus::ReplicaId;
 use evenkeel_core::placement::PlacementMap;
 use evenkeel_core::placement::catalog::ShardId;
-use evenkeel_node::protocol_events::{ProtocolEvent, VersionEvent};
+use evenkeel_node::protocol_events::{ProtocolEvent, StreamEvent, Term, VersionEvent};
 
 use super::invariants::InvariantViolation;
 use super::invariants::names::ShardName;
@@ -34,6 +36,7 @@ mod logs;
 mod ranges;
 mod reads;
 mod rebalancer;
+mod replies;
 mod versions;
 
 type Checked = Result<(), InvariantViolation>;
@@ -43,6 +46,7 @@ pub(crate) struct Rules {
     logs: logs::Logs,
     entries: entries::Entries,
     in_sync: in_sync::InSync,
+    replies: replies::Replies,
     invalidations: invalidations::Invalidations,
     versions: versions::Versions,
     rebalancer: rebalancer::Rebalancer,
@@ -52,6 +56,9 @@ pub(crate) struct Rules {
 
 pub(crate) fn on_event(event: &ProtocolEvent<'_>) {
     let world = &*world();
+    if let ProtocolEvent::EntryCopied { group, index, payload } = *event {
+        return world.rules.borrow_mut().entries.compare_copy(group, index.0, payload);
+    }
     let Some(node) = world.this_node() else { return };
     if let ProtocolEvent::KeyInDoubt(key) = event {
         one_failure::check_key_in_doubt(world, key);
@@ -76,6 +83,9 @@ pub(crate) fn on_event(event: &ProtocolEvent<'_>) {
         ProtocolEvent::Serving(shard, _)
         | ProtocolEvent::SuccessorProposed(shard, _)
         | ProtocolEvent::CopyDiscarded(shard, _) => group_of(*shard),
+        ProtocolEvent::Stream(
+            StreamEvent::Executed { term, .. } | StreamEvent::Committed(term, _),
+        ) => group_of(term.shard),
         ProtocolEvent::Versions(keyspace, key, _) => {
             world.rules.borrow().group_of_key(keyspace.0, key).unwrap_or(0)
         }
@@ -91,6 +101,11 @@ pub(crate) fn on_event(event: &ProtocolEvent<'_>) {
 impl Rules {
     pub(crate) fn map(&self) -> Option<&PlacementMap> {
         self.map.as_ref()
+    }
+
+    /// Describes the first entry of each group in which the latest copy of a disk differs from what was applied.
+    pub(crate) fn take_wrong_entries(&mut self) -> BTreeMap<u32, String> {
+        std::mem::take(&mut self.entries.wrong_copies)
     }
 
     /// Releases a replica that discards its data from its acknowledgements.
@@ -145,6 +160,11 @@ impl Rules {
                 .map
                 .as_ref()
                 .map_or(Ok(()), |map| self.in_sync.check(world, map, *shard, serving)),
+            ProtocolEvent::Stream(event) => {
+                let map = self.map.as_ref();
+                let listed = |term: Term| self.in_sync.listed(map?, term.shard, term.epoch);
+                self.replies.check(event, |term| listed(term).unwrap_or_default())
+            }
             ProtocolEvent::SuccessorProposed(_, count) => in_sync::check_handover(*count),
             ProtocolEvent::AckCounted(theirs, own) => in_sync::check_ack(*theirs, *own),
             ProtocolEvent::CopyDiscarded(shard, map) => in_sync::check_discard(map, *shard, node),
@@ -189,6 +209,6 @@ fn group_of(id: ShardId) -> u32 {
 }
 
 /// Returns the host of a member.
-pub(super) fn host_of(map: &PlacementMap, member: ReplicaId) -> Option<NodeIndex> {
+pub(crate) fn host_of(map: &PlacementMap, member: ReplicaId) -> Option<NodeIndex> {
     map.node(member)?.name.strip_prefix("node-")?.parse::<NodeIndex>().ok()?.checked_sub(1)
 }

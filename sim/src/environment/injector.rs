@@ -1,5 +1,6 @@
 //! Injects the plan's faults at their scheduled times or probes, and ends those that have a duration.
 
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ use super::disk::DiskFaults;
 use super::disk::image::{self, Tearing};
 use super::fault::{Fault, KillMode, LinkFaults, NodeIndex, PartitionKind};
 use super::hosts::{keep_down, link, replace_disk};
-use super::{lost_flush, machine_faults, operator, probes, readmission, scripts};
+use super::{chains, lost_flush, machine_faults, operator, probes, readmission, scripts};
 use crate::checkers::one_failure;
 use crate::reports::coverage::Kind;
 use crate::reports::fault_effects;
@@ -32,20 +33,36 @@ pub(crate) fn start(world: &Rc<World>) {
     drop(runtime::spawn(async move {
         let mut faults = world.plan.faults.clone();
         faults.sort_by_key(|planned| planned.at);
+        let mut chains = BTreeMap::<u32, Vec<_>>::new();
+        for Planned { fault, .. } in &faults {
+            if let Some(step) = world.plan.knobs.step_of(fault) {
+                chains.entry(step.chain).or_default().push((step, fault.clone()));
+            }
+        }
+
         for Planned { at, fault } in faults {
             simulated::sleep_true(at.saturating_sub(Duration::from_nanos(simulated::now_ns())))
                 .await;
             let world = Rc::clone(&world);
-            drop(runtime::spawn(async move {
-                let fault = wait_until_due(&world, &fault).await;
-                if !world.is_healed.get() {
-                    world.active.set(world.active.get() + 1);
-                    inject(&world, fault).await;
-                    world.active.set(world.active.get() - 1);
-                }
-            }));
+            match world.plan.knobs.step_of(&fault).map(|step| chains.remove(&step.chain)) {
+                Some(Some(steps)) => drop(runtime::spawn(chains::run(world, steps))),
+                Some(None) => (), // Its chain has begun.
+                None => drop(runtime::spawn(async move {
+                    let fault = wait_until_due(&world, &fault).await;
+                    run(world, fault).await;
+                })),
+            }
         }
     }));
+}
+
+/// Injects a fault and waits for its end, unless the cluster has been healed.
+pub(super) async fn run(world: Rc<World>, fault: Fault) {
+    if !world.is_healed.get() {
+        world.active.set(world.active.get() + 1);
+        inject(&world, fault).await;
+        world.active.set(world.active.get() - 1);
+    }
 }
 
 /// Waits for a fault's trigger, until the fault is admitted.

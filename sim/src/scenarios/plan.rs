@@ -19,6 +19,7 @@ pub use self::replication::Replication;
 pub(crate) use self::settings::Setting;
 pub(crate) use self::triggers::Trigger;
 
+pub(crate) mod chains;
 mod dns;
 mod families;
 mod knobs;
@@ -252,7 +253,8 @@ impl Plan {
 
 /// Returns whether an entry of `Knobs::buggify_points` is no buggify point, but another part of a plan.
 pub(crate) fn is_plan_entry(entry: &str) -> bool {
-    entry == small::NAME
+    small::is_entry(entry)
+        || chains::Step::is_entry(entry)
         || NamedWorkload::is_entry(entry)
         || Trigger::is_entry(entry)
         || Setting::is_entry(entry)

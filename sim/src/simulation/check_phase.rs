@@ -76,6 +76,7 @@ pub(super) async fn finish(world: &Rc<World>) {
         return;
     }
     world.note("the cluster has converged");
+    audit::expiry::check(world).await;
     keyspaces::rebalancer::check(world).await;
     keyspaces::zones::check(world).await;
     replicas::check(world).await;

@@ -7,6 +7,7 @@
 //! | `mix` | what each workload sends |
 //! | `groups` | which groups are in use, and the next pipeline on one of them |
 //! | `client` | sends a pipeline and records it |
+//! | `detours` | changes the connection's state within a pipeline |
 //! | `keyspace` | the keyspace of each mode, and what it may lose |
 //!
 //! **Invariant.** The check depends only on the commands and their replies, not on the generator, so any
@@ -36,6 +37,7 @@ use crate::simulation::check_phase::SERVE_TIMEOUT;
 use crate::simulation::{World, world};
 
 mod client;
+mod detours;
 mod groups;
 mod keyspace;
 mod mix;

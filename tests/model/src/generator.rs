@@ -7,7 +7,7 @@ use evenkeel_wire::table::{CommandInfo, FLAG_WRITE, Group};
 
 use self::collections::Scope;
 pub(crate) use self::extras::Topic;
-pub use self::themes::Theme;
+pub use self::themes::{SHORT_LIFETIME_MS_MAX, Theme};
 use crate::commands::{data_commands, is_extra, is_keyspace_command, model_of, type_of};
 use crate::value::Type;
 use crate::{Checker, Command};

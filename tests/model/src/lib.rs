@@ -34,9 +34,9 @@ mod value;
 pub use self::checker::{Checker, Mismatch};
 pub use self::commands::{covers_keyspace, has_model};
 pub use self::difference::{Difference, Server};
-#[doc(hidden)]
-pub use self::generator::Theme;
 pub use self::generator::{Generator, GeneratorOptions};
+#[doc(hidden)]
+pub use self::generator::{SHORT_LIFETIME_MS_MAX, Theme};
 pub use self::reply::Reply;
 pub use self::state::{Interval, Time};
 

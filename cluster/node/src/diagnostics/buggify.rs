@@ -3,10 +3,11 @@
 //!
 //! **Invariant.** A buggify point is not a bug: every guarantee holds with any combination enabled.
 //!
-//! Without the feature `planted-bugs`, `buggify` and `buggify_sometimes` are always `false`.
+//! Without the feature `planted-bugs`, no point is ever triggered.
 
-use std::panic::Location;
 use std::sync::atomic::{AtomicU64, Ordering};
+
+use super::observe::digest;
 
 /// A legal but rare behavior. Each description starts with the modules that implement it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -79,7 +80,8 @@ static PLACES_SEED: AtomicU64 = AtomicU64::new(0);
 
 static TRIGGERED: AtomicU64 = AtomicU64::new(0);
 
-static CALLS: AtomicU64 = AtomicU64::new(0);
+/// The calls of `buggify_sometimes` for each point, so that one point does not shift the choices of another.
+static CALLS: [AtomicU64; BuggifyPoint::ALL.len()] = [const { AtomicU64::new(0) }; _];
 
 /// Enables a buggify point for this process. Has no effect without the feature `planted-bugs`.
 pub fn enable(point: BuggifyPoint) {
@@ -87,7 +89,7 @@ pub fn enable(point: BuggifyPoint) {
 }
 
 /// Like `enable`, for about a third of the places in the code that ask for the point. Each place is
-/// drawn by itself from the seed.
+/// drawn by itself, from the seed and its name.
 #[doc(hidden)]
 pub fn enable_some_places(point: BuggifyPoint, seed: u64) {
     enable(point);
@@ -107,46 +109,54 @@ pub fn was_triggered(point: BuggifyPoint) -> bool {
     TRIGGERED.load(Ordering::Relaxed) & point as u64 != 0
 }
 
-/// Returns whether to take the rare path, which is always the case if the caller's place is enabled.
-#[track_caller]
+/// Returns whether to take the rare path.
 pub(crate) fn buggify(point: BuggifyPoint) -> bool {
-    trigger(point, || true)
+    buggify_at(point, "")
+}
+
+/// Like `buggify`, for a point that many places ask for. A seed selects places by their names, so renaming one
+/// changes runs.
+pub(crate) fn buggify_at(point: BuggifyPoint, place: &str) -> bool {
+    trigger(point, || applies_at(point, place))
 }
 
 /// Returns the most items that one step of some background work takes. With `KeyByKey` that is a few,
 /// so that small data also needs several steps.
-#[track_caller]
-pub(crate) fn batch_limit(usual: usize) -> usize {
-    if buggify(BuggifyPoint::KeyByKey) { 3 } else { usual }
+pub(crate) fn batch_limit(usual: usize, place: &str) -> usize {
+    if buggify_at(BuggifyPoint::KeyByKey, place) { 3 } else { usual }
 }
 
-/// Like `buggify`, but true for only one call in 16 on average.
+/// Like `buggify_at`, but true for only one call in 16 on average.
 ///
 /// The choice is a hash of a call counter, so it consumes no randomness and runs stay reproducible.
 /// A fixed period would not work: an idle cluster is periodic, so the same message would be lost
 /// every time.
-#[track_caller]
-pub(crate) fn buggify_sometimes(point: BuggifyPoint) -> bool {
-    trigger(point, || mix(CALLS.fetch_add(1, Ordering::Relaxed).wrapping_add(1)) >> 60 == 0)
+pub(crate) fn buggify_sometimes(point: BuggifyPoint, place: &str) -> bool {
+    let is_due = || {
+        let calls = &CALLS[(point as u64).trailing_zeros() as usize];
+        mix(calls.fetch_add(1, Ordering::Relaxed).wrapping_add(1)) >> 60 == 0
+    };
+    trigger(point, || applies_at(point, place) && is_due())
 }
 
-#[track_caller]
 fn trigger(point: BuggifyPoint, is_selected: impl FnOnce() -> bool) -> bool {
     let is_enabled =
         cfg!(feature = "planted-bugs") && ENABLED.load(Ordering::Relaxed) & point as u64 != 0;
-    let is_triggered = is_enabled && applies_at(point, Location::caller()) && is_selected();
+    let is_triggered = is_enabled && is_selected();
     if is_triggered {
         TRIGGERED.fetch_or(point as u64, Ordering::Relaxed);
     }
     is_triggered
 }
 
-fn applies_at(point: BuggifyPoint, place: &Location<'_>) -> bool {
+fn applies_at(point: BuggifyPoint, place: &str) -> bool {
     if PARTLY_ENABLED.load(Ordering::Relaxed) & point as u64 == 0 {
         return true;
     }
-    let number = (place.file().len() as u64) << 32 | u64::from(place.line());
-    (mix(mix(PLACES_SEED.load(Ordering::Relaxed)) ^ number) >> 32).is_multiple_of(3)
+
+    assert!(!place.is_empty(), "each place of such a point has a name");
+    let seed = mix(PLACES_SEED.load(Ordering::Relaxed));
+    (mix(digest(seed, place.as_bytes())) >> 32).is_multiple_of(3)
 }
 
 fn mix(number: u64) -> u64 {

@@ -24,7 +24,7 @@ use evenkeel_runtime as runtime;
 
 use crate::api::NodeStatus;
 use crate::context::{DEFAULT_ID, NodeContext, PLACEMENT_GROUP, Shards};
-use crate::diagnostics::buggify::{BuggifyPoint, buggify};
+use crate::diagnostics::buggify::{BuggifyPoint, buggify, buggify_at};
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::placement::{KnownMembers, Placement};
 use crate::replication::{Groups, PaxosKeyspaces};
@@ -160,7 +160,7 @@ impl Checkpointer {
                 let page_segments = self.page_segments(number);
                 victims.retain(|victim| !page_segments.contains(victim) && !is_referenced(*victim));
             }
-            if buggify(BuggifyPoint::SpillAll) {
+            if buggify_at(BuggifyPoint::SpillAll, "checkpoint-spill") {
                 self.spill.spill_all();
             }
             runtime::yield_now().await;
@@ -295,7 +295,7 @@ impl Checkpointer {
         if number == PLACEMENT_GROUP {
             return;
         }
-        let (size_min, page_count) = if buggify(BuggifyPoint::KeyByKey) {
+        let (size_min, page_count) = if buggify_at(BuggifyPoint::KeyByKey, "checkpoint-slices") {
             (0, 0)
         } else {
             (AHEAD_SIZE_MIN, AHEAD_PAGE_COUNT)

@@ -211,7 +211,8 @@ impl Compactor {
             let store = self.storage.all_stores();
             compaction::is_replay_long(&self.storage.engine(), store)
                 || self.storage.stores().wants_pages()
-                || store.change_count() != 0 && buggify_sometimes(BuggifyPoint::SpillAll)
+                || store.change_count() != 0
+                    && buggify_sometimes(BuggifyPoint::SpillAll, "extra-checkpoint")
         };
         if is_needed && self.checkpointer.is_quiet() && !self.quota.is_low_on_space() {
             self.checkpointer.checkpoint(Plan::default()).await;

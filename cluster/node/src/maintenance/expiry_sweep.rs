@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
+use evenkeel_core::planted::PlantedBug;
 use evenkeel_core::probes::Probe;
 use evenkeel_engine::store::{Due, DueSegment};
 use evenkeel_runtime as runtime;
@@ -58,7 +59,10 @@ impl ExpirySweep {
     /// Starts to sweep a segment if one is due. Called periodically.
     pub(crate) fn tick(self: &Rc<Self>) {
         let horizons = self.update_horizons();
-        if self.is_running.get() || self.storage.loading().count() != 0 {
+        if self.is_running.get()
+            || self.storage.loading().count() != 0
+            || PlantedBug::ExpirySweepOff.is_planted()
+        {
             return;
         }
         let Some(due) = self.next_segment(&horizons) else { return };

@@ -18,7 +18,7 @@ use evenkeel_runtime as runtime;
 
 use crate::api::ScrubStatus;
 use crate::context::{NodeContext, Shards};
-use crate::diagnostics::buggify::{BuggifyPoint, buggify};
+use crate::diagnostics::buggify::{BuggifyPoint, buggify_at};
 use crate::replication::{RepairOutcome, ValueFetcher};
 use crate::storage::{Hold, KeySpill, Storage};
 
@@ -319,7 +319,8 @@ impl Scrubber {
             let found = {
                 let store = self.storage.stores().get(shards.store());
                 keys += store.len_in(next.0);
-                let count = if buggify(BuggifyPoint::KeyByKey) { 1 } else { KEYS_PER_YIELD };
+                let count =
+                    if buggify_at(BuggifyPoint::KeyByKey, "scrub") { 1 } else { KEYS_PER_YIELD };
                 check.lost_in(&store, next, count)
             };
             let (lost, resume) = match found {

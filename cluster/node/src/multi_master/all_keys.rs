@@ -173,7 +173,7 @@ impl MultiMaster {
         mut start: u64,
     ) -> Result<(Vec<Replacement>, u64)> {
         let (mut deletes, mut size) = (Vec::new(), 0);
-        while start < END && size < batch_limit(LISTED_SIZE_MAX) {
+        while start < END && size < batch_limit(LISTED_SIZE_MAX, "listed-size") {
             let page;
             (page, start) = self.page(call, start..END, u64::MAX).await?;
             for (key, versions) in page {

@@ -26,7 +26,7 @@ use super::layout::{Layout, Nodes};
 use super::replacement::Replacement;
 use super::rpc::{Action, request_to};
 use super::{MultiMaster, Result, decode_set};
-use crate::diagnostics::buggify::{BuggifyPoint, buggify};
+use crate::diagnostics::buggify::{BuggifyPoint, buggify_at};
 use crate::protocol_events::{has_listener, stall_at};
 
 /// Maximum number of writes in a batch.
@@ -127,7 +127,9 @@ impl MultiMaster {
 
     async fn start_batches(self: Rc<Self>) {
         let mut all = self.batches.0.take();
-        all.retain(|(_, members)| 1 < members.len() || buggify(BuggifyPoint::KeyByKey));
+        all.retain(|(_, members)| {
+            1 < members.len() || buggify_at(BuggifyPoint::KeyByKey, "batch-of-one")
+        });
         let start = |(call, members): (Call, Vec<Member>)| {
             let (slot, size) = (members[0].slot, members.len() * REQUEST_BYTES_MIN);
             Rc::clone(&self.admission).run(

@@ -40,7 +40,8 @@ impl Hints {
 
     fn take(&mut self, node: ReplicaId) -> Vec<Hint> {
         let queue = self.queues.entry(node).or_default();
-        let hints: Vec<Hint> = queue.drain(..queue.len().min(batch_limit(WINDOW))).collect();
+        let hints: Vec<Hint> =
+            queue.drain(..queue.len().min(batch_limit(WINDOW, "hints"))).collect();
         self.bytes -= hints.iter().map(|(_, merge)| size(merge)).sum::<u64>();
         hints
     }

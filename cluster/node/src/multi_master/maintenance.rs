@@ -201,7 +201,8 @@ impl MultiMaster {
         let mut start = all.start;
         while start < all.end && self.is_current(layout) {
             let keys;
-            (keys, start) = replica.keys(start..all.end, batch_limit(WINDOW)).await?;
+            (keys, start) =
+                replica.keys(start..all.end, batch_limit(WINDOW, "maintenance-window")).await?;
             let remove = |key: Bytes| {
                 let (this, replica, layout) = (Rc::clone(self), Rc::clone(replica), layout.clone());
                 async move {

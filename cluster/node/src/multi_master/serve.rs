@@ -234,7 +234,8 @@ async fn list(replica: &Replica, shard: &Shard, layout: &Layout, list: List) -> 
     let range = list.start.max(all.start)..list.end.min(all.end);
     // The floor must not be later than the list of keys.
     let floor = shard.floor();
-    let count = batch_limit(LISTED_COUNT_MAX as usize).min(list.count.max(1) as usize);
+    let count =
+        batch_limit(LISTED_COUNT_MAX as usize, "listed-count").min(list.count.max(1) as usize);
     let (keys, end) = replica.keys(range, count).await?;
     let mut sets = Vec::new();
     for (index, key) in keys.iter().enumerate() {

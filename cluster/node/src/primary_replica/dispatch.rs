@@ -27,6 +27,7 @@ use crate::command::scatter::Plan;
 use crate::command::{Invocation, OwnedInvocation};
 use crate::context::{Feature, now};
 use crate::pipeline::{Caller, Entry, Kind, Permit, PipelineOrder, Slots};
+use crate::protocol_events::Subject;
 use crate::router::split::{self, Division};
 use crate::types::string::string_size_max;
 
@@ -126,6 +127,8 @@ impl Dispatcher {
             if is_write {
                 self.host.record_write(order, shard, self.host.map_epoch.get());
             }
+            let keys = command.keys().map(|key| Subject::Key(key.into()));
+            self.host.observe_reply(keyspace, shard, keys, executed.awaits);
             return self.calls.reply_when_committed(shard, executed);
         }
         let route = (!self.calls.redirects())

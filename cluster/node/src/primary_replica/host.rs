@@ -290,7 +290,10 @@ impl Host {
         for (id, committed) in for_replies {
             self.observe_serving(id, now);
             match committed {
-                Some(round) => self.replies.release(id, round),
+                Some(round) => {
+                    self.observe_commit(id, round);
+                    self.replies.release(id, round);
+                }
                 None => {
                     self.replies.fail_all(id);
                     leave_transactions(self, id, false);

@@ -14,7 +14,7 @@ use evenkeel_wire::peer::primary_replica::{Entry, TableChange};
 
 use super::host::Host;
 use crate::context::Feature;
-use crate::diagnostics::buggify::{BuggifyPoint, buggify};
+use crate::diagnostics::buggify::{BuggifyPoint, buggify_at};
 
 /// A part ends with the entry that reaches this size, in bytes.
 pub(super) const PART_BYTES: usize = 256 * 1024;
@@ -49,7 +49,7 @@ impl WriteEntries {
     pub(super) fn add(&mut self, id: ShardId, entry: &Entry<'_>) {
         entry.encode(id.keyspace.0, &mut self.last);
         if PART_BYTES <= self.last.len()
-            || 512 <= self.last.len() && buggify(BuggifyPoint::KeyByKey)
+            || 512 <= self.last.len() && buggify_at(BuggifyPoint::KeyByKey, "write-parts")
         {
             self.full.push(std::mem::take(&mut self.last).freeze());
         }
@@ -111,8 +111,8 @@ impl Host {
             let mut outbox = self.outbox.borrow_mut();
             sent.retain(|to, _| core.followers(*id).any(|node| node == *to));
             sent.retain(|&to, (count, round)| {
-                let has_space =
-                    outbox.backlog(to) < WINDOW_BYTES && !buggify(BuggifyPoint::KeyByKey);
+                let has_space = outbox.backlog(to) < WINDOW_BYTES
+                    && !buggify_at(BuggifyPoint::KeyByKey, "write-window");
                 let is_idle =
                     *round <= core.acknowledged(to) && outbox.backlog(to) < 4 * WINDOW_BYTES;
                 if has_space || is_idle {

@@ -15,7 +15,7 @@
 //! | `Server` | `serve` | requests from other nodes |
 //! | `Executor` | `primary`, `waiting`, `work` | executing a request, or queuing it behind a lock |
 //! | `Participant` | `across_shards` | the steps of transactions across shards |
-//! | `Host` | `host`, `stream`, `history`, `large_writes`, `refill`, `table_copies`, `hot_keys`, `outbox`, `value_sizes` | the core, and the streams to the replicas |
+//! | `Host` | `host`, `stream`, `history`, `large_writes`, `refill`, `table_copies`, `hot_keys`, `outbox`, `value_sizes`, `observe` | the core, and the streams to the replicas |
 //! | `Replies` | `replies`, `uncommitted` | replies that wait for the replicas, and responses to other nodes |
 //! | `Keyspace` | `keyspace`, `incoming`, `locks`, `receipts` | this node's part of one keyspace |
 //!
@@ -57,6 +57,7 @@ mod keyspace;
 mod large_writes;
 mod locks;
 mod messages;
+mod observe;
 mod outbox;
 mod parts;
 mod primary;

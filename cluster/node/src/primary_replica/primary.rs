@@ -25,6 +25,7 @@ use crate::command::transaction::Transaction;
 use crate::command::{AllKeys, Invocation};
 use crate::context::{Feature, now};
 use crate::pipeline::PipelineOrder;
+use crate::protocol_events::Subject;
 use crate::state_machine::key_scan;
 
 /// Runs the requests of local clients, other nodes and coordinators.
@@ -70,6 +71,12 @@ impl Executor {
         let may_read = is_committed && !keyspace.locks().blocks(key);
         let taken = may_read.then(|| keyspace.cache().get(slot, key, take))??;
         self.host.report_read(keyspace, &serving, slot, key);
+        self.host.observe_reply(
+            keyspace,
+            keyspace.shard_of(slot),
+            [Subject::Key(key.into())],
+            None,
+        );
         Some(taken)
     }
 
@@ -114,9 +121,23 @@ impl Executor {
         origin: Option<&Origin>,
         now: Micros,
     ) -> Result<Executed, NotExecuted> {
-        if let Some(executed) = self.host.earlier_result(keyspace, id, origin, now)? {
-            return Ok(executed);
-        }
+        let executed = match self.host.earlier_result(keyspace, id, origin, now)? {
+            Some(executed) => executed,
+            None => self.execute_new_work(keyspace, id, work, origin, now)?,
+        };
+        self.host.observe_work(keyspace, id, work, &executed);
+        Ok(executed)
+    }
+
+    #[inline]
+    fn execute_new_work(
+        &self,
+        keyspace: &Keyspace,
+        id: ShardId,
+        work: &Work,
+        origin: Option<&Origin>,
+        now: Micros,
+    ) -> Result<Executed, NotExecuted> {
         match work {
             Work::Command(command) => {
                 self.execute_command(keyspace, id, &command.borrowed(), origin, now)
@@ -233,6 +254,7 @@ impl Executor {
         });
         let round = rounds.max().unwrap_or(serving.written);
         let awaits = (keyspace.is_sync() && serving.committed < round).then_some(round);
+        let awaits = awaits.filter(|_| !PlantedBug::ReadNotHeld.is_planted());
         Executed { reply, awaits, is_write: false }
     }
 

@@ -16,7 +16,7 @@ use evenkeel_wire::peer::primary_replica::Entry;
 use super::host::Host;
 use super::hot_keys::TOUCH_COUNT;
 use super::keyspace::Keyspace;
-use crate::diagnostics::buggify::{BuggifyPoint, buggify};
+use crate::diagnostics::buggify::{BuggifyPoint, buggify_at};
 
 /// A refill pauses while a replica has not acknowledged this many bytes. Writes and heartbeats then
 /// wait behind no more than this.
@@ -136,7 +136,8 @@ impl Host {
                     self.copy_key(&store, to, id, slot, key);
                 }
                 last_rank = Some(rank);
-                is_step_over = TABLE_COUNT_MAX <= table_count || buggify(BuggifyPoint::KeyByKey);
+                is_step_over =
+                    TABLE_COUNT_MAX <= table_count || buggify_at(BuggifyPoint::KeyByKey, "refill");
             }
         }
         (table_count != 0).then_some((slots.end, Rank::default()))

@@ -16,6 +16,7 @@ use super::keyspace::Keyspace;
 use super::messages;
 use super::receipts::Origin;
 use crate::context::now;
+use crate::protocol_events::{ProtocolEvent, StreamEvent};
 
 /// `map_epoch` is that of the sender's map.
 pub(super) fn on_batch(host: &Host, from: ReplicaId, batch: wire::Batch, map_epoch: u64) {
@@ -27,6 +28,8 @@ pub(super) fn on_batch(host: &Host, from: ReplicaId, batch: wire::Batch, map_epo
         return;
     }
     let from = Process { node: from, run_id: batch.sender };
+    let applied = StreamEvent::Applied { primary: from, replica: host.me, round: batch.round };
+    ProtocolEvent::Stream(applied).emit();
     host.prefetch(Entries::new(&entries).flatten().filter_map(|(id, entry)| match entry {
         Entry::Put { key, .. } | Entry::Delete { key } | Entry::Touch { key } => Some((id, key)),
         _ => None,

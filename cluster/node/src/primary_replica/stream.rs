@@ -18,7 +18,7 @@ use super::keyspace::Keyspace;
 use super::outbox::Repair;
 use super::replies::Executed;
 use crate::context::{Feature, now};
-use crate::protocol_events::{ProtocolEvent, has_listener};
+use crate::protocol_events::{ProtocolEvent, Subject, has_listener};
 
 /// Writes wait while a replica has not acknowledged this many bytes.
 pub(super) const BACKLOG_BYTES_MAX: usize = 4 * 1024 * 1024;
@@ -128,6 +128,7 @@ impl Host {
                 };
             self.write_entries.borrow_mut().add(id, &entry);
             self.replies.uncommitted_mut().record_write(slot, round);
+            self.observe_change(id, Subject::Key(key.into()));
         }
         self.send_write(id);
     }
@@ -137,6 +138,7 @@ impl Host {
         keyspace.reported_reads().record_write(key, value);
         self.replicate(keyspace.shard_of(slot), &Entry::Put { key, value, expires_at_ms: 0 });
         self.replies.uncommitted_mut().record_write(slot, self.core.borrow().round());
+        self.observe_change(keyspace.shard_of(slot), Subject::Key(key.into()));
     }
 
     #[inline]

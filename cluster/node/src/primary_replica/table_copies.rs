@@ -18,7 +18,7 @@ use evenkeel_wire::peer::primary_replica::{Entry, MissingTables, TableChange};
 use super::host::Host;
 use super::keyspace::Keyspace;
 use crate::context::now;
-use crate::diagnostics::buggify::{BuggifyPoint, buggify};
+use crate::diagnostics::buggify::{BuggifyPoint, buggify_at};
 
 /// Repairs take at most 16 MB a second, because a replica may evict a table again and again.
 const REPAIR_BYTES_PER_US: u64 = 16;
@@ -105,7 +105,9 @@ impl Host {
             |&(to, shard): &(ReplicaId, ShardId)| match self.refills.borrow().get(&(to, shard)) {
                 _ if !self.may_copy(to, shard) => None,
                 // This lets writes arrive between the steps of a small copy.
-                _ if buggify(BuggifyPoint::KeyByKey) && 1024 < self.outbox.borrow().backlog(to) => {
+                _ if buggify_at(BuggifyPoint::KeyByKey, "table-copy-backlog")
+                    && 1024 < self.outbox.borrow().backlog(to) =>
+                {
                     None
                 }
                 Some(_) => Some(Input::Copied(to)),
@@ -168,7 +170,9 @@ impl Host {
         for (number, bytes) in table.range(numbers.clone()) {
             send(TableChange::Put { number, bytes });
             numbers.start = number + 1;
-            if self.outbox.borrow().is_full() || buggify(BuggifyPoint::KeyByKey) {
+            if self.outbox.borrow().is_full()
+                || buggify_at(BuggifyPoint::KeyByKey, "table-copy-step")
+            {
                 return false;
             }
         }

@@ -428,7 +428,7 @@ impl Broker {
 
     fn add_table_part(&self, stream: &mut Stream, frame: &mut Frame, is_first: bool) {
         let size = if self.context.supports(Feature::SubscriptionsInParts) {
-            batch_limit(TABLE_PART_SIZE)
+            batch_limit(TABLE_PART_SIZE, "subscription-table")
         } else {
             usize::MAX
         };
@@ -442,7 +442,7 @@ impl Broker {
     fn send_changes(&self, keyspace: u8, changes: &[Change], position: Option<Position>) {
         let mut frame = Frame::default();
         frame.position = position;
-        for chunk in changes.chunks(batch_limit(FRAME_CHANGE_COUNT_MAX)) {
+        for chunk in changes.chunks(batch_limit(FRAME_CHANGE_COUNT_MAX, "change-frame")) {
             (frame.keyspace, frame.changes) = (keyspace.into(), chunk.to_vec());
             for (to, stream) in &mut *self.streams.borrow_mut() {
                 if stream.table().wants_changes() {

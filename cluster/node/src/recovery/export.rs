@@ -14,6 +14,7 @@ use evenkeel_core::consensus::ReplicaId;
 use evenkeel_core::placement::PlacementMap;
 use evenkeel_core::placement::catalog::built_in::AlteredSettings;
 use evenkeel_core::placement::catalog::{KeyspaceEntry, KeyspaceId, Mode};
+use evenkeel_core::planted::PlantedBug;
 use evenkeel_engine::batch::{Batch, Operation};
 use evenkeel_engine::disk::Disk;
 use evenkeel_engine::keys::Encryption;
@@ -274,7 +275,9 @@ impl Export {
         // An entry in the log of the only voter is committed.
         report.uncommitted_count =
             if report.is_only_voter() { 0 } else { group.uncommitted_count() };
-        group.skip_corrupt_ranges();
+        if !PlantedBug::ExportStopsAtCommit.is_planted() {
+            group.skip_corrupt_ranges();
+        }
         loop {
             if let Some(&location) = group.pages_to_read(1).first() {
                 let page = self.log.read(location).await;

@@ -19,7 +19,7 @@ use evenkeel_engine::{DamagedRange, Location, Record, RecordKind, Replay, Stored
 pub(crate) use self::group::RecoveredGroup;
 use self::group::restore_page;
 use crate::context::{DEFAULT_ID, PLACEMENT_GROUP, Shards, keyspace_of};
-use crate::diagnostics::buggify::{BuggifyPoint, buggify};
+use crate::diagnostics::buggify::{BuggifyPoint, buggify_at};
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::encoding::entry;
 use crate::placement;
@@ -96,7 +96,11 @@ impl<'a> Recovery<'a> {
         let page_budget = PAGE_BUDGET_BYTES_MIN.max(store.memory_bytes_max() / PAGE_BUDGET_DIVISOR);
         Recovery {
             groups: groups.collect(),
-            page_budget: if buggify(BuggifyPoint::SpillAll) { 0 } else { page_budget },
+            page_budget: if buggify_at(BuggifyPoint::SpillAll, "recovered-pages") {
+                0
+            } else {
+                page_budget
+            },
             bootstrap_map: None,
             map: None,
             known_members: Vec::new(),

@@ -28,7 +28,7 @@ use super::leader::Proposal;
 use super::locks::Need;
 use super::{Group, Groups, Leader, ValueFetcher};
 use crate::context::{NodeContext, PLACEMENT_GROUP};
-use crate::diagnostics::buggify::{BuggifyPoint, buggify};
+use crate::diagnostics::buggify::{BuggifyPoint, buggify_at};
 use crate::encoding::entry::{Conditions, LeaderTerm, RequestId, WriteContext};
 use crate::encoding::reply;
 use crate::evaluation::Write;
@@ -101,7 +101,7 @@ impl Sweeper {
                 all.insert(number, progress);
                 runtime::yield_now().await;
             }
-            let is_idle = all.is_empty() && !buggify(BuggifyPoint::KeyByKey);
+            let is_idle = all.is_empty() && !buggify_at(BuggifyPoint::KeyByKey, "sweeper-rest");
             runtime::next_tick(if is_idle { IDLE_PAUSE } else { BUSY_PAUSE }).await;
         }
     }
@@ -292,7 +292,8 @@ fn has_chunks(store: &Store, root: &[u8], id: u64) -> bool {
 
 fn deletes(store: &Store, orphans: &[Owner<'_>]) -> Vec<Write> {
     let (mut writes, mut size) = (Vec::new(), 0);
-    let size_max = if buggify(BuggifyPoint::KeyByKey) { 256 } else { KEYS_SIZE_MAX };
+    let size_max =
+        if buggify_at(BuggifyPoint::KeyByKey, "sweeper-keys") { 256 } else { KEYS_SIZE_MAX };
     let mut delete = |key: &[u8]| {
         let has_space = size < size_max;
         writes.extend(has_space.then(|| Write::Delete { key: Bytes::copy_from_slice(key) }));

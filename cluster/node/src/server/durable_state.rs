@@ -13,6 +13,7 @@ use crate::config::{NodeConfig, NodeProfile};
 use crate::context::{PLACEMENT_GROUP, Shards};
 use crate::diagnostics::observe::KeysAtRank;
 use crate::error::NodeError;
+use crate::protocol_events::ProtocolEvent;
 use crate::server::Node;
 use crate::server::startup::recover;
 use crate::server::wiring::assemble;
@@ -74,6 +75,9 @@ impl Node {
         let mut startup_state = recover(&config, disk, &mut store).await?;
         for (number, group) in &mut startup_state.recovered {
             running.get(number).into_iter().for_each(|state| group.commit_only(state.applied));
+            for (index, payload) in group.committed_payloads() {
+                ProtocolEvent::EntryCopied { group: *number, index, payload }.emit();
+            }
         }
         let security = Security::new(Default::default());
         let node = assemble(config, startup_state, store, &security, NodeProfile::default(), None);

@@ -26,7 +26,7 @@ use crate::command::scatter::is_unapplied;
 use crate::command::transaction::Transaction;
 use crate::command::{Invocation, OwnedInvocation, Statement, unknown_keyspace};
 use crate::context::Feature;
-use crate::diagnostics::buggify::{BuggifyPoint, buggify};
+use crate::diagnostics::buggify::{BuggifyPoint, buggify_at};
 use crate::evaluation::REPLY_SIZE_MAX;
 use crate::pipeline::{Entry, Kind, Nesting, Phase, PipelineOrder, RunId, RunScope, Slots};
 use crate::placement::Route;
@@ -150,7 +150,9 @@ impl Node {
         slots: Slots,
         order: &PipelineOrder,
     ) -> Option<Place> {
-        if !self.context.supports(Feature::Runs) || buggify(BuggifyPoint::KeyByKey) {
+        if !self.context.supports(Feature::Runs)
+            || buggify_at(BuggifyPoint::KeyByKey, "run-is-separated")
+        {
             return None;
         }
         let route = self.placement.route(keyspace)?;

@@ -52,7 +52,9 @@ impl Node {
         if matches!(route, Route::MultiMaster(_))
             || matches!(route, Route::Consensus(shards) if shards.are_ranges())
             || !self.context.supports(Feature::LargeValues)
-            || command.payload().is_some_and(|it| it.len() <= batch_limit(STRING_SIZE_MAX))
+            || command
+                .payload()
+                .is_some_and(|it| it.len() <= batch_limit(STRING_SIZE_MAX, "restore-size"))
         {
             return None;
         }
@@ -66,7 +68,7 @@ impl Node {
             }))));
         }
         let key = Bytes::copy_from_slice(command.keys().next()?);
-        let count = batch_limit(FIRST_PAGE_COUNT) as u64;
+        let count = batch_limit(FIRST_PAGE_COUNT, "dump-first-page") as u64;
         let first = match self.invoke(keyspace, &codec::dump_page(&key, 0, count).borrowed(), order)
         {
             Execution::Done(reply @ (Reply::Bulk(_) | Reply::Null)) => {
@@ -123,7 +125,8 @@ impl Transfer {
         mut first: Option<Reply>,
     ) -> Result<Option<Reply>, Reply> {
         let (mut pieces, mut stamp, mut total_count, mut size) = (Vec::new(), None, 0, 0);
-        let (mut position, mut count) = (0, batch_limit(FIRST_PAGE_COUNT) as u64);
+        let (mut position, mut count) =
+            (0, batch_limit(FIRST_PAGE_COUNT, "restore-first-page") as u64);
         loop {
             let reply = match first.take() {
                 Some(reply) => reply,
@@ -155,7 +158,8 @@ impl Transfer {
             }
             let fitting =
                 (count * PAGE_SIZE / page.piece.len().max(1) as u64).clamp(1, count * PAGE_FACTOR);
-            (position, count) = (page.next, batch_limit(fitting.min(PAGE_SIZE) as usize) as u64);
+            (position, count) =
+                (page.next, batch_limit(fitting.min(PAGE_SIZE) as usize, "restore-page") as u64);
             pieces.push(page.piece);
             if position == 0 {
                 break;

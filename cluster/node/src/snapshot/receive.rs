@@ -31,7 +31,7 @@ use evenkeel_wire::peer::messages::{SnapshotAck, SnapshotBegin, SnapshotChunk, S
 use self::space::SpaceReservation;
 use crate::api::NodeStatus;
 use crate::context::{NodeContext, PLACEMENT_GROUP};
-use crate::diagnostics::buggify::{BuggifyPoint, buggify};
+use crate::diagnostics::buggify::{BuggifyPoint, buggify_at};
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::diagnostics::counters::count;
 use crate::diagnostics::observe::{Fact, observe};
@@ -396,7 +396,7 @@ impl SnapshotReceiver {
 
     /// Yields to other tasks. Returns `None` if the node is shutting down.
     async fn yield_step(&self) -> Option<()> {
-        match buggify(BuggifyPoint::KeyByKey) {
+        match buggify_at(BuggifyPoint::KeyByKey, "snapshot-install") {
             true => runtime::sleep(Duration::from_millis(1)).await, // Simulates a large shard.
             false => runtime::yield_now().await,
         }

@@ -23,7 +23,7 @@ use tokio::sync::Notify;
 
 use crate::api::NodeStatus;
 use crate::context::{NodeContext, PLACEMENT_GROUP};
-use crate::diagnostics::buggify::{BuggifyPoint, buggify};
+use crate::diagnostics::buggify::{BuggifyPoint, buggify, buggify_at};
 use crate::diagnostics::counters::count;
 use crate::encoding::entry::put_bytes;
 use crate::placement::Placement;
@@ -167,7 +167,8 @@ impl SnapshotSender {
             stream.send(SnapshotChunk { state, ..SnapshotChunk::default() }).await?;
         }
         loop {
-            let size = if buggify(BuggifyPoint::KeyByKey) { 1 } else { CHUNK_BYTES };
+            let size =
+                if buggify_at(BuggifyPoint::KeyByKey, "snapshot-chunk") { 1 } else { CHUNK_BYTES };
             let entries =
                 stream.keep_alive(self.fetcher.next_view_keys(number, &view, size)).await??;
             if entries.is_empty() {

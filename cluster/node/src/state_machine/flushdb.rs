@@ -20,7 +20,7 @@ use evenkeel_engine::store::Store;
 use evenkeel_wire::reply::Reply;
 
 use crate::command::scan::{self, Place};
-use crate::diagnostics::buggify::{BuggifyPoint, buggify};
+use crate::diagnostics::buggify::{BuggifyPoint, buggify_at};
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::evaluation::Write;
 use crate::evaluation::hidden_keys::is_hidden;
@@ -97,7 +97,7 @@ struct Deletes {
 impl Deletes {
     /// Adds a delete for `key` if it fits, and returns whether it did.
     fn try_add(&mut self, key: &[u8]) -> bool {
-        let count_max = if buggify(BuggifyPoint::KeyByKey) { 1 } else { COUNT_MAX };
+        let count_max = if buggify_at(BuggifyPoint::KeyByKey, "flush") { 1 } else { COUNT_MAX };
         let fits = self.writes.len() < count_max && self.bytes + key.len() <= BYTES_MAX;
         if fits {
             self.bytes += key.len();

@@ -12,7 +12,7 @@ use evenkeel_engine::batch::{Batch, Operation};
 use evenkeel_engine::store::Store;
 use evenkeel_engine::{Location, ValueType};
 
-use crate::diagnostics::buggify::{BuggifyPoint, buggify};
+use crate::diagnostics::buggify::{BuggifyPoint, buggify_at};
 
 /// Number of keys that are installed before the caller yields to other tasks.
 const CHUNK_LEN: usize = 256;
@@ -51,7 +51,7 @@ impl SnapshotItems {
     }
 
     fn push(&mut self, item: PendingItem) {
-        let len_max = if buggify(BuggifyPoint::KeyByKey) { 1 } else { CHUNK_LEN };
+        let len_max = if buggify_at(BuggifyPoint::KeyByKey, "ingest") { 1 } else { CHUNK_LEN };
         match self.0.back_mut().filter(|chunk| chunk.len() < len_max) {
             Some(chunk) => chunk.push(item),
             None => self.0.push_back(vec![item]),

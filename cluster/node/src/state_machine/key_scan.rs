@@ -20,7 +20,7 @@ use evenkeel_wire::reply::Reply;
 
 use crate::command::AllKeys;
 use crate::command::scan::{self, Filter, Place, is_listed};
-use crate::diagnostics::buggify::{BuggifyPoint, buggify};
+use crate::diagnostics::buggify::{BuggifyPoint, buggify_at};
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::evaluation::{REPLY_SIZE_MAX, Write, value_size};
 use crate::long_work;
@@ -138,7 +138,7 @@ fn scan_page(
         if store.len_in(slot) == 0 {
             continue;
         }
-        let examined_max = if buggify(BuggifyPoint::KeyByKey) {
+        let examined_max = if buggify_at(BuggifyPoint::KeyByKey, "key-scan") {
             1
         } else {
             count.max(examined + SLOT_BATCH_COUNT)

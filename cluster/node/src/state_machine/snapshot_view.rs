@@ -27,7 +27,7 @@ use evenkeel_engine::scrub::Lost;
 use evenkeel_engine::store::{Found, Rank, Store};
 use evenkeel_engine::{Location, ValueType};
 
-use crate::diagnostics::buggify::{BuggifyPoint, buggify};
+use crate::diagnostics::buggify::{BuggifyPoint, buggify_at};
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::storage::Hold;
 
@@ -100,7 +100,11 @@ impl SnapshotView {
             index,
             remaining: RefCell::new(slots),
             rank: Cell::default(),
-            slice_count: if buggify(BuggifyPoint::KeyByKey) { 1 } else { SLICE_COUNT_MAX },
+            slice_count: if buggify_at(BuggifyPoint::KeyByKey, "snapshot-slices") {
+                1
+            } else {
+                SLICE_COUNT_MAX
+            },
             buffered: RefCell::default(),
             pre_images: RefCell::default(),
             pre_image_bytes: Cell::new(0),

@@ -28,7 +28,7 @@ use tokio::sync::Semaphore;
 
 use crate::api::NodeStatus;
 use crate::context::{NodeContext, keyspace_of, shard_of};
-use crate::diagnostics::buggify::{BuggifyPoint, buggify};
+use crate::diagnostics::buggify::{BuggifyPoint, buggify_at};
 use crate::diagnostics::counters::count;
 use crate::storage::Storage;
 use crate::storage::read::payload;
@@ -183,7 +183,7 @@ impl KeySpill {
 
     /// Returns whether the keys of a store use too much memory.
     pub(crate) fn wants_spill(&self, group: u32) -> bool {
-        self.storage.store_of(group).wants_spill() || buggify(BuggifyPoint::SpillAll)
+        self.storage.store_of(group).wants_spill() || buggify_at(BuggifyPoint::SpillAll, "spill")
     }
 
     /// Adds hash slots to `hold`.

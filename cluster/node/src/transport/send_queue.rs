@@ -85,7 +85,7 @@ impl SendQueue {
         let size = message_size(&message);
         let reserve = if size <= SMALL_BYTES_MAX { QUEUE_BYTES_MAX / 8 } else { 0 };
         if QUEUE_BYTES_MAX + reserve < self.message_bytes + size
-            || buggify_sometimes(BuggifyPoint::OutboxFull)
+            || buggify_sometimes(BuggifyPoint::OutboxFull, "send-queue")
         {
             self.dropped += 1;
             return;

@@ -118,6 +118,7 @@ async fn compare(world: &World, copy: &DiskCopy) -> Result<(), String> {
     let Some(drive) = &copy.drive else { return Ok(()) };
     let (config, disk) = (hosts::config(world, copy.node), Box::new(drive.open()));
     let recovered = Node::recover_state(config, disk, &copy.running).await;
+    let wrong_entries = world.rules.borrow_mut().take_wrong_entries();
     let (recovered, unreadable) = recovered.map_err(|error| format!("does not open: {error}"))?;
     if let Some(key) = unreadable.first() {
         return Err(format!(
@@ -135,7 +136,9 @@ async fn compare(world: &World, copy: &DiskCopy) -> Result<(), String> {
         if let Some(difference) =
             replicas::difference([("the copy", recovered), ("the node", running)])
         {
-            return Err(format!("differs in shard {}: {difference}", ShardName(*group)));
+            let cause =
+                wrong_entries.get(group).map(|text| format!("{text}; ")).unwrap_or_default();
+            return Err(format!("differs in shard {}: {cause}{difference}", ShardName(*group)));
         }
     }
     Ok(())

@@ -22,7 +22,7 @@ use crate::workloads::requests::{Command, KEY_COUNT, KeyNames};
 const ORACLE: &str = "audit";
 /// The time in which a pipeline must be answered, including retries.
 const PROMPT: Duration = Duration::from_secs(3);
-const PIPELINE_LENGTH: usize = 16;
+pub(super) const PIPELINE_LENGTH: usize = 16;
 /// In a larger cluster, the keys take turns on the nodes.
 const NODE_COUNT_MAX: usize = 7;
 /// Every key is read and deleted. This many also get the other kinds of write.
@@ -31,7 +31,7 @@ const WRITTEN_COUNT: usize = 12;
 const BLOCKING_PAUSE: Duration = Duration::from_millis(20);
 
 /// A failure, and the key that shows it.
-type Checked<T = ()> = Result<T, (String, Vec<u8>)>;
+pub(super) type Checked<T = ()> = Result<T, (String, Vec<u8>)>;
 
 #[derive(Clone, Copy)]
 struct Keyspace {
@@ -165,7 +165,7 @@ async fn expire(probe: &mut Probe<'_>, key: &[u8]) -> Checked {
     ))
 }
 
-async fn scan(probe: &mut Probe<'_>, pattern: Option<&[u8]>) -> Checked<Vec<Vec<u8>>> {
+pub(super) async fn scan(probe: &mut Probe<'_>, pattern: Option<&[u8]>) -> Checked<Vec<Vec<u8>>> {
     let (mut cursor, mut keys) = (b"0".to_vec(), Vec::new());
     loop {
         let mut request = command("SCAN _ COUNT 1000", &cursor);
@@ -184,7 +184,7 @@ async fn scan(probe: &mut Probe<'_>, pattern: Option<&[u8]>) -> Checked<Vec<Vec<
 }
 
 /// Returns the replies. The only errors among them refuse new data for lack of capacity.
-async fn ask(probe: &mut Probe<'_>, commands: &[Command]) -> Checked<Vec<Reply>> {
+pub(super) async fn ask(probe: &mut Probe<'_>, commands: &[Command]) -> Checked<Vec<Reply>> {
     let mut replies = Vec::new();
     if runtime::timeout(PROMPT, probe.ask_all(commands, &mut replies)).await.is_ok() {
         return Ok(replies);
@@ -196,10 +196,10 @@ async fn ask(probe: &mut Probe<'_>, commands: &[Command]) -> Checked<Vec<Reply>>
         "in the healed cluster, `{text}` through {} fails for {PROMPT:?}: {error}",
         host_name(probe.first_node())
     );
-    Err((claim, unanswered[1].clone()))
+    Err((claim, unanswered.get(1).cloned().unwrap_or_default()))
 }
 
-fn read_all(key: &[u8], kind: &Reply) -> Command {
+pub(super) fn read_all(key: &[u8], kind: &Reply) -> Command {
     if transfers::is_bitmap(key) {
         return command("BITCOUNT _ 1 -1", key); // It does not fit into a reply.
     }
@@ -207,7 +207,7 @@ fn read_all(key: &[u8], kind: &Reply) -> Command {
 }
 
 /// Replaces the word `_` by the key.
-fn command(template: &str, key: &[u8]) -> Command {
+pub(super) fn command(template: &str, key: &[u8]) -> Command {
     let words = template.split(' ');
     words.map(|word| if word == "_" { key } else { word.as_bytes() }.to_vec()).collect()
 }

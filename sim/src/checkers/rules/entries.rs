@@ -1,11 +1,13 @@
 //! Passes each entry to the models of its keyspace, when the first replica applies it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 
 use evenkeel_core::ascending::Ascending;
 use evenkeel_engine::ValueType;
-use evenkeel_engine::batch::Operation;
+use evenkeel_engine::batch::{Batch, Operation};
 use evenkeel_node::protocol_events::AppliedEntry;
+use evenkeel_runtime::digest;
 
 use super::Checked;
 use super::chunks::{Chunks, is_hidden};
@@ -13,6 +15,7 @@ use super::intents::Intents;
 use super::ranges::Ranges;
 use super::reads::Reads;
 use crate::reports::events::KeyEvent;
+use crate::reports::text::word;
 use crate::simulation::World;
 
 #[derive(Default)]
@@ -20,13 +23,23 @@ pub(super) struct Entries {
     groups: BTreeMap<u32, Group>,
     keyspaces: BTreeMap<u32, Keyspace>,
     pub(super) reads: Reads,
+    /// See `Rules::take_wrong_entries`.
+    pub(super) wrong_copies: BTreeMap<u32, String>,
 }
 
 #[derive(Default)]
 struct Group {
     digests: Ascending<u64>,
+    payloads: Ascending<Payload>,
     requests: BTreeSet<(u64, u64)>,
     chunks: Chunks,
+}
+
+/// What identifies the content of an entry.
+#[derive(PartialEq, Eq)]
+struct Payload {
+    digest: u64,
+    first_key: Option<Vec<u8>>,
 }
 
 #[derive(Default)]
@@ -65,6 +78,9 @@ impl Entries {
             entry.survives_checkpoint,
             "would restore another state than it has after index {index}"
         );
+        if last < index {
+            group.payloads.or_insert(index, Payload::of(entry.payload));
+        }
         let keyspace = self.keyspaces.entry(entry.group >> 16).or_default();
         keyspace.has_gap |= last + 1 < index && entry.group != 0;
         if index <= last || keyspace.has_gap {
@@ -95,9 +111,36 @@ impl Entries {
         group.chunks.check(&writes)
     }
 
+    /// Notes the first entry of a disk's copy that is not the applied one.
+    pub(super) fn compare_copy(&mut self, group: u32, index: u64, payload: &[u8]) {
+        let applied = self.groups.get(&group).and_then(|group| group.payloads.get(index));
+        let copied = Payload::of(payload);
+        if let Some(applied) = applied.filter(|applied| **applied != copied) {
+            let text = format!("entry {index} of the copy {copied}, but the applied one {applied}");
+            self.wrong_copies.entry(group).or_insert(text);
+        }
+    }
+
     pub(super) fn check_abort(&self, group: u32, id: u64) -> Checked {
         let keyspace = self.keyspaces.get(&(group >> 16)).filter(|it| !it.has_gap);
         keyspace.map_or(Ok(()), |it| it.intents.check_abort(group, id))
+    }
+}
+
+impl Payload {
+    fn of(payload: &[u8]) -> Payload {
+        let batch = Batch::decode(payload).ok();
+        let first = batch.as_ref().and_then(|batch| batch.operations().next());
+        let first_key =
+            first.map(|(Operation::Put { key, .. } | Operation::Delete { key })| key.to_vec());
+        Payload { digest: digest(0, payload), first_key }
+    }
+}
+
+impl fmt::Display for Payload {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let key = self.first_key.as_deref().map_or("no key".to_owned(), word);
+        write!(formatter, "writes {key} and has the digest {:016x}", self.digest)
     }
 }
 

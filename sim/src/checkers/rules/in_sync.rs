@@ -44,6 +44,22 @@ impl InSync {
         }
     }
 
+    /// Returns the replicas that the map or an open proposal lists as in sync, if the shard is in this epoch.
+    pub(super) fn listed(
+        &self,
+        map: &PlacementMap,
+        id: ShardId,
+        epoch: u64,
+    ) -> Option<Vec<ReplicaId>> {
+        let primary = map.catalog().shard(id)?.primary.as_ref()?;
+        let proposal = self.0.get(&id).map(|shard| &shard.proposed);
+        let open_proposal = proposal.filter(|(_, at_epoch)| *at_epoch == map.epoch());
+        let proposed = open_proposal.into_iter().flat_map(|(replicas, _)| replicas);
+
+        let listed = BTreeSet::from_iter(primary.in_sync.voters.iter().chain(proposed).copied());
+        (primary.epoch == epoch && is_upgraded(map)).then(|| Vec::from_iter(listed))
+    }
+
     /// Compares the copies whenever the primary takes all of its writes to be committed.
     pub(super) fn check(
         &mut self,
@@ -69,18 +85,15 @@ impl InSync {
         }
         let Some(entry) = map.catalog().get(id.keyspace) else { return Ok(()) };
         let primary = entry.shards[usize::from(id.shard)].primary.as_ref();
-        let Some(primary) = primary.filter(|it| it.epoch == serving.epoch && is_upgraded(map))
-        else {
+        let Some((primary, listed)) = primary.zip(self.listed(map, id, serving.epoch)) else {
             return Ok(());
         };
         let items = |member| running(world, map, member)?.cached_items(id);
         let may_evict = world.is_healed.get()
             || entry.name != "shared" && entry.memory_bytes_max < AMPLE_BYTES_MIN;
         let own = std::cell::LazyCell::new(|| items(primary.node).unwrap_or_default());
-        let proposed = shard.proposed.0.iter().filter(|_| shard.proposed.1 == map.epoch());
-        let listed = BTreeSet::from_iter(primary.in_sync.voters.iter().chain(proposed));
         // A replica that has restarted has no copy.
-        for (replica, copy) in listed.into_iter().filter_map(|it| Some((it, items(*it)?))) {
+        for (replica, copy) in listed.into_iter().filter_map(|it| Some((it, items(it)?))) {
             for (key, (_, expires_at_ms)) in own.iter().chain(&copy) {
                 let (one, other) = (own.get(key), copy.get(key));
                 let may_be_absent = may_evict || *expires_at_ms != 0;

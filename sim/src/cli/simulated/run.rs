@@ -12,6 +12,7 @@ use evenkeel_sim::reports::coverage::Coverage;
 use evenkeel_sim::reports::failure::{self, Failure, Summary};
 use evenkeel_sim::reports::repro::{self, DecisionRecord, Repro};
 use evenkeel_sim::reports::timeline;
+use evenkeel_sim::scenarios::plan::small;
 use evenkeel_sim::simulation::{self, Report, RunOptions};
 
 /// The outputs to write.
@@ -195,6 +196,9 @@ fn write_outputs(job: &Job, ended: Ended) {
     }
     println!("{coverage}{}", buggify::coverage(job.repro.plan.knobs.buggify_points()));
     println!("{}\n{}", probes::line(), probes::pairs_line());
+    if let Some(feature) = small::feature(&job.repro.plan) {
+        println!("feature: {feature}");
+    }
     if job.outputs.with_sites {
         println!("sites: {}", simulation::passed_names().join(" "));
     }

@@ -270,10 +270,11 @@ pub(super) fn schedule(plan: &Plan, family: Family, random: &Random, faults: &mu
 }
 
 /// Returns any family, including those that the swarm adds on their own.
-pub(super) fn any(random: &mut Random) -> Family {
+pub(super) fn any(random: &Random) -> Family {
     let extras = [Family::CutClients, Family::FullDisks, Family::Readmissions, Family::Backups];
     let machines = MACHINE_FAMILIES.iter().map(|(_, family)| *family);
-    *random.pick(&Vec::from_iter(SWARM.iter().copied().chain(extras).chain(machines)))
+    let all = SWARM.iter().copied().chain(extras).chain(machines);
+    random.pick_by_name(all, |family| (stream_name(*family), 1))
 }
 
 /// Draws a fault of a family that has about this length, or a crash if the cluster is too small for it.

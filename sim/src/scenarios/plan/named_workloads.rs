@@ -91,7 +91,7 @@ pub enum NamedWorkload {
     Counters,
     /// `Commands` with keys that are set again just after they expire. The knob `renewals` enables it too.
     Renewals,
-    /// `Commands` with keys of every type that are written once, and read only in the check phase.
+    /// `Commands` with keys of every type and lifetime, many of which are read only in the check phase.
     UntouchedKeys,
     /// `Commands` with keys whose TTLs are set, extended and removed. The knob `timed_keys` enables it too.
     Expiries,

@@ -66,10 +66,13 @@ pub(crate) fn breaks_one_link(fault: &Fault) -> bool {
 pub(super) fn select(plan: &mut Plan) {
     let (knobs, mut random) =
         (&plan.knobs, Random::new(plan.seed, NamedWorkload::OneFailure.name()));
-    let harms_one = |planned: &Planned| harm_of(&planned.fault.on_node(0), 0).is_some();
+    let harms_one = |Planned { fault, .. }: &Planned| {
+        harm_of(&fault.on_node(0), 0).is_some() && knobs.step_of(fault).is_none()
+    };
     let is_allowed = plan.faults.iter().all(harms_one)
         && !EXCLUDED.iter().any(|workload| knobs.has_workload(*workload))
         && knobs.setting(Setting::ClusterVersion).or(knobs.setting(Setting::PatienceMs)).is_none()
+        && knobs.setting(Setting::FailureTimeoutMs).is_none()
         && knobs.log_size_max == 0;
     if !is_allowed || random.coin() {
         return;

@@ -81,6 +81,13 @@ impl Knobs {
         self.buggify_points().iter().find_map(|entry| setting.value_in(entry))
     }
 
+    /// Returns by how much the failure timeout lengthens the waits of the failure detectors.
+    #[cfg(madsim)]
+    pub(crate) fn detection_factor(&self) -> u32 {
+        let timeout_us = self.setting(Setting::FailureTimeoutMs).unwrap_or(0) * 1_000;
+        timeout_us.div_ceil(5 * self.heartbeat_us).max(1) as u32
+    }
+
     pub(crate) fn set(&mut self, setting: Setting, value: u64) {
         assert_eq!(self.setting(setting), None, "a setting is set once");
         self.enable(format!("{} = {value}", setting.name()));

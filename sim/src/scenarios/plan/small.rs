@@ -1,9 +1,9 @@
-//! Small seeds: one workload on a few shards for a few seconds, with two kinds of fault. The first is
-//! repeated at one probe. The second leads to that probe, or hits other probes of the workload.
+//! Small seeds: one feature on a few shards for a few seconds, with two kinds of fault. The first, or a chain of
+//! faults, is repeated at one probe. The second leads to that probe, or hits other probes of the workload.
 //! See docs/internals/simulator.md for the reasons.
 //!
-//! **Invariant.** Consecutive seeds go through all pairs of a probe and a fault of `PAIRED` before they
-//! repeat one.
+//! **Invariant.** Each choice has its own stream, and lists are drawn from by name. A new feature, probe or setting
+//! therefore changes only the seeds that get it.
 
 use std::time::Duration;
 
@@ -11,6 +11,7 @@ use evenkeel_core::placement::catalog::VERSION_SUPPORTED;
 use evenkeel_core::probes::Probe;
 
 use self::subjects::{Need, Subject};
+use super::chains::Shape;
 use super::families::{self, Family};
 use super::{
     Knobs, NamedWorkload, ObjectKind, Plan, Planned, Replication, Scenario, Setting, Trigger, knobs,
@@ -22,6 +23,8 @@ mod subjects;
 
 /// The name of the scenario, and the entry that marks its plans.
 pub const NAME: &str = "small";
+/// Precedes the name of the feature, in an entry of the plan.
+const FEATURE_PREFIX: &str = "feature/";
 
 /// Without a scenario, one seed in this many is one of the swarm, which then gets about a quarter of the
 /// time. It is prime, so that those seeds still take turns in their replication mode.
@@ -74,34 +77,30 @@ pub(crate) fn is_small(plan: &Plan) -> bool {
     plan.knobs.buggify_points().iter().any(|entry| entry == NAME)
 }
 
-/// Generates the plan for a seed. With a mode, only its workloads and their probes take turns.
+/// Returns whether this entry of `Knobs::buggify_points` marks a small plan or names its feature.
+pub(super) fn is_entry(entry: &str) -> bool {
+    entry == NAME || entry.starts_with(FEATURE_PREFIX)
+}
+
+/// Returns the name of the feature that a small plan exercises.
+pub fn feature(plan: &Plan) -> Option<&str> {
+    plan.knobs.buggify_points().iter().find_map(|entry| entry.strip_prefix(FEATURE_PREFIX))
+}
+
+/// Generates the plan for a seed. With a mode, only the features that have it are drawn.
 pub fn plan(seed: u64, mode: Option<Replication>) -> Plan {
-    let mut probes = Probe::ALL.to_vec();
-    probes.retain(|probe| !Subject::reaching(*probe, mode).is_empty());
-    Random::new(0, "order of probes").shuffle(&mut probes);
-    let (round, position) = (seed / probes.len() as u64, seed % probes.len() as u64);
-    let (name, paired) = PAIRED[((round + position) % PAIRED.len() as u64) as usize];
-    let probe = probes[position as usize];
+    let random = Random::new(seed, NAME);
+    let (feature, subject, probe) = subjects::draw(mode, &random);
+    let needs = subject.needs(probe, &random.child("needs"));
 
-    let mut random = Random::new(seed, NAME);
-    let subject = *random.pick(&Subject::reaching(probe, mode));
-    let needs = subject.needs(probe, &mut random);
-    let mut plan = draw_cluster(seed, &needs, &mut random);
-    needs.iter().for_each(|need| need.apply(&mut plan, &mut random));
-    draw_settings(&mut plan, subject, &needs, &mut random);
+    let mut plan = draw_cluster(seed, &needs, &random);
+    plan.knobs.enable(format!("{FEATURE_PREFIX}{}", feature.name));
+    needs.iter().for_each(|need| need.apply(&mut plan, &random));
+    draw_settings(&mut plan, subject, &needs, &random);
 
-    let first = Repeated { family: *random.pick(paired), name, on: &[probe.name()] };
-    first.schedule(&mut plan, &mut random);
-    let second = match Vec::from_iter(needs.iter().filter_map(Need::family)).last() {
-        Some(family) => Repeated { family: *family, name: "", on: &[] },
-        None if random.below(3) == 0 => {
-            Repeated { family: families::any(&mut random), name: "", on: &[] }
-        }
-        None => Repeated { family: *random.pick(&OUTAGES), name: "", on: &subject.areas() },
-    };
-    second.schedule(&mut plan, &mut random);
+    draw_faults(&mut plan, subject, probe, &needs, &random);
     if plan.faults.iter().any(|planned| matches!(planned.fault, Fault::DiskLies { .. })) {
-        Need::ColdValues.apply(&mut plan, &mut random);
+        Need::ColdValues.apply(&mut plan, &random);
     }
     super::one_failure::select(&mut plan);
     plan.faults.sort_by_key(|planned| planned.at);
@@ -109,35 +108,39 @@ pub fn plan(seed: u64, mode: Option<Replication>) -> Plan {
 }
 
 /// Draws the nodes and the knobs, with a light load on `default`.
-fn draw_cluster(seed: u64, needs: &[Need], random: &mut Random) -> Plan {
-    let node_count = match needs.contains(&Need::SpareNode) {
-        true => *random.pick(&[4, 4, 5, 5, 6]),
-        false => *random.pick(&[3, 3, 3, 3, 3, 3, 3, 3, 3, 3, 4, 4, 5, 5, 5, 5]),
+fn draw_cluster(seed: u64, needs: &[Need], random: &Random) -> Plan {
+    let node_counts: &[usize] = match needs.contains(&Need::SpareNode) {
+        true => &[4, 4, 5, 5, 6],
+        false => &[3, 3, 3, 3, 3, 3, 3, 3, 3, 3, 4, 4, 5, 5, 5, 5],
     };
-    let drawn = knobs::draw(&mut random.child("knobs"));
+    let node_count = *random.child("nodes").pick(node_counts);
+
     // A request times out in the middle of a long fault, and its client may wait longer than that.
-    let request_timeout = Duration::from_millis(*random.pick(&[150, 400, 1_000, 3_000]));
+    let timeout_ms = *random.child("request timeout").pick(&[150, 400, 1_000, 3_000]);
+    let request_timeout = Duration::from_millis(timeout_ms);
+    let client_factor = *random.child("client timeout").pick(&[1.0, 1.5, 4.0]);
     let mut knobs = Knobs {
-        shard_count: *random.pick(&[1, 1, 2]),
-        heartbeat_us: *random.pick(&[20_000, 20_000, 50_000]),
+        shard_count: *random.child("shards").pick(&[1, 1, 2]),
+        heartbeat_us: *random.child("heartbeat").pick(&[20_000, 20_000, 50_000]),
         log_size_max: 0,
         cache_disk: false,
         timed_keys: 0,
         memory_bytes: 16 << 20,
         padding: 0,
         request_timeout,
-        client_timeout: request_timeout.mul_f64(*random.pick(&[1.0, 1.5, 4.0])),
-        disk_slowness: *random.pick(&[1, 1, 1, 8]),
-        reconfigured: random.below(8) == 0,
-        ..drawn
+        client_timeout: request_timeout.mul_f64(client_factor),
+        disk_slowness: *random.child("disks").pick(&[1, 1, 1, 8]),
+        reconfigured: random.child("reconfigured").below(8) == 0,
+        ..knobs::draw(&mut random.child("knobs"))
     };
     knobs.link.latency_us = knobs.link.latency_us.min(5_000);
     knobs.enable(NAME.to_owned());
+
     Plan {
         seed,
         scenario: Scenario::Swarm,
         node_count,
-        victim: random.below(node_count as u64) as usize,
+        victim: random.child("victim").below(node_count as u64) as usize,
         client_count: 1,
         think: Duration::from_millis(200),
         objects: vec![ObjectKind::Register; 2],
@@ -150,9 +153,9 @@ fn draw_cluster(seed: u64, needs: &[Need], random: &mut Random) -> Plan {
 }
 
 /// Draws what any workload may meet.
-fn draw_settings(plan: &mut Plan, subject: &Subject, needs: &[Need], random: &mut Random) {
+fn draw_settings(plan: &mut Plan, subject: &Subject, needs: &[Need], random: &Random) {
     let mut maybe = |one_in: u64, need: Need| {
-        if random.below(one_in) == 0 {
+        if need.stream(random).below(one_in) == 0 {
             need.apply(plan, random);
         }
     };
@@ -165,34 +168,94 @@ fn draw_settings(plan: &mut Plan, subject: &Subject, needs: &[Need], random: &mu
     if !needs.contains(&Need::Paxos) {
         maybe(2, Need::Workload(NamedWorkload::Raft));
     }
-    if random.below(4) == 0 {
-        super::set_clocks(plan, random);
+    if random.child("has clocks").below(4) == 0 {
+        super::set_clocks(plan, &mut random.child("clocks"));
     }
+
     let knobs = &mut plan.knobs;
     if !knobs.flushes {
         *knobs = knobs.clone().with_workloads(&[NamedWorkload::UntouchedKeys]);
     }
-    if 3 < plan.node_count && !needs.contains(&Need::SpareNode) && random.below(4) != 0 {
-        knobs.set(Setting::Voters, plan.node_count as u64);
-    }
-    if random.below(5) == 0 {
-        let version = *random.pick(&[1, 2, 3, 3, 4, 5]);
-        let version = version.max(3 * u64::from(knobs.has_workload(NamedWorkload::TypedClients)));
-        if subject.version_min < VERSION_SUPPORTED.into() {
-            knobs.set(Setting::ClusterVersion, version.max(subject.version_min));
-        }
-    }
-    if random.coin() {
-        knobs.set(Setting::ClientsTimes, *random.pick(&[2, 4, 8]));
-    }
-    if random.below(5) == 0 {
-        knobs.set(Setting::PatienceMs, 40 + 8 * knobs.round_trip().as_millis() as u64);
-    }
+
+    // Returns one of the values, in one run of this many.
+    let draw = |setting: Setting, one_in: u64, values: &[u64]| {
+        let mut own = random.child(setting.name());
+        (own.below(one_in) == 0).then(|| (setting, *own.pick(values)))
+    };
+    let has_more_voters = 3 < plan.node_count
+        && !needs.contains(&Need::SpareNode)
+        && random.child(Setting::Voters.name()).below(4) != 0;
+    let has_typed_clients = knobs.has_workload(NamedWorkload::TypedClients);
+    let version_min = subject.version_min.max(if has_typed_clients { 3 } else { 1 });
+    let versions = [1, 2, 3, 3, 4, 5].map(|version| version_min.max(version));
     // The checkers of a cache expect it to evict only at its own budget.
-    let mut pool = Random::new(plan.seed, "memory pool");
-    if subject.is_durable() && !knobs.cache_disk && pool.below(4) == 0 {
-        knobs.set(Setting::MemoryPoolKib, *pool.pick(&[128, 512]));
+    let may_share_memory = subject.is_durable() && !knobs.cache_disk;
+    let settings = [
+        has_more_voters.then_some((Setting::Voters, plan.node_count as u64)),
+        draw(Setting::ClusterVersion, 5, &versions)
+            .filter(|_| version_min < VERSION_SUPPORTED.into()),
+        draw(Setting::ClientsTimes, 2, &[2, 4, 8]),
+        draw(Setting::PatienceMs, 5, &[40 + 8 * knobs.round_trip().as_millis() as u64]),
+        draw(Setting::MemoryPoolKib, 4, &[128, 512]).filter(|_| may_share_memory),
+        // Usually a failure is detected before a request is repeated. With this, it is often detected later.
+        draw(Setting::FailureTimeoutMs, 6, &[400, 800]),
+    ];
+    settings.into_iter().flatten().for_each(|(setting, value)| knobs.set(setting, value));
+}
+
+fn draw_faults(plan: &mut Plan, subject: &Subject, probe: Probe, needs: &[Need], random: &Random) {
+    let areas = subject.areas();
+    let mut first = random.child("first fault");
+    let stops_all = needs.contains(&Need::PlannedStops) && first.below(4) != 0;
+    if stops_all || first.below(5) < 2 {
+        let shape = Shape { probe: probe.name(), areas: &areas, stops_all };
+        let length = draw_length(plan, false, &mut first).max(Duration::from_millis(100));
+        for at in repetitions(plan, 2 * length, &mut first) {
+            shape.add(plan, at, length, &mut first);
+        }
+    } else {
+        let (name, families) = first.pick_by_name(PAIRED, |(name, _)| (*name, 1));
+        let family = *first.pick(families);
+        Repeated { family, name, on: &[probe.name()] }.schedule(plan, &mut first);
     }
+
+    let mut second = random.child("second fault");
+    let repeated = match needs.iter().filter_map(Need::family).next_back() {
+        Some(family) => Repeated { family, name: "", on: &[] },
+        None if second.below(3) == 0 => {
+            Repeated { family: families::any(&second), name: "", on: &[] }
+        }
+        None => Repeated { family: *second.pick(&OUTAGES), name: "", on: &areas },
+    };
+    repeated.schedule(plan, &mut second);
+}
+
+/// Draws about one of the timeouts: those of an election, a lock, a silent peer or a lost member.
+fn draw_length(plan: &Plan, leads_to_probe: bool, random: &mut Random) -> Duration {
+    let heartbeat = Duration::from_micros(plan.knobs.heartbeat_us);
+    match random.below(9) {
+        _ if leads_to_probe && plan.knobs.has_workload(NamedWorkload::Rebalancer) => {
+            Duration::from_secs(3)
+        }
+        // Such a fault often needs to outlast every timeout.
+        0..3 if leads_to_probe => Duration::from_millis(3_100),
+        0 => heartbeat,
+        1 | 2 => 5 * heartbeat,
+        3..6 => 12 * heartbeat,
+        6 => Duration::from_millis(1_100),
+        7 => Duration::from_millis(2_200),
+        _ => Duration::from_millis(3_100),
+    }
+}
+
+/// Returns the times at which a fault of this length recurs.
+fn repetitions(plan: &Plan, length: Duration, random: &mut Random) -> Vec<Duration> {
+    let heartbeat = Duration::from_micros(plan.knobs.heartbeat_us);
+    let span = plan.duration - START - END;
+    let period = (length + 20 * heartbeat).max(span / REPETITION_COUNT_MAX);
+    let first = START + period.min(span / 2).mul_f64(random.below(100) as f64 / 100.0);
+
+    (0..).map(|number| first + number * period).take_while(|at| *at < START + span).collect()
 }
 
 /// One kind of fault that recurs through a run.
@@ -206,27 +269,15 @@ struct Repeated<'a> {
 
 impl Repeated<'_> {
     fn schedule(&self, plan: &mut Plan, random: &mut Random) {
-        // About as long as one of the timeouts: those of an election, a lock, a silent peer or a lost member.
-        let heartbeat = Duration::from_micros(plan.knobs.heartbeat_us);
-        let length = match random.below(9) {
-            _ if self.on.is_empty() && plan.knobs.has_workload(NamedWorkload::Rebalancer) => {
-                Duration::from_secs(3)
-            }
-            // A fault that has to lead to a probe often needs to outlast every timeout.
-            0..3 if self.on.is_empty() => Duration::from_millis(3_100),
-            0 => heartbeat,
-            1 | 2 => 5 * heartbeat,
-            3..6 => 12 * heartbeat,
-            6 => Duration::from_millis(1_100),
-            7 => Duration::from_millis(2_200),
-            _ => Duration::from_millis(3_100),
-        };
-        let span = plan.duration - START - END;
-        let period = (length + 20 * heartbeat).max(span / REPETITION_COUNT_MAX);
-        let mut at = START + period.min(span / 2).mul_f64(random.below(100) as f64 / 100.0);
-        while at < START + span {
+        let length = draw_length(plan, self.on.is_empty(), random);
+        let mut times = repetitions(plan, length, random).into_iter();
+        while let Some(at) = times.next() {
             let lasts = length + Duration::from_micros(random.below(length.as_micros() as u64 / 2));
             let fault = self.draw(plan, lasts, random);
+            if plan.knobs.step_of(&fault).is_some() {
+                continue; // It would be taken for that step of a chain.
+            }
+
             if !self.on.is_empty() && plan.knobs.trigger_of(&fault).is_none() {
                 // At once, while the next messages and flush are under way, or a few steps later.
                 let percent_max = *random.pick(&[1, 1, 100, 100, 600]);
@@ -236,10 +287,12 @@ impl Repeated<'_> {
                 let trigger = Trigger::new(on, Duration::from_micros(delay_us));
                 plan.knobs.add_trigger(&fault, trigger.expect("a subject names probes"));
             }
+
             // A fault script has its own length, and the cluster must recover from a readmission.
-            let is_long = matches!(fault, Fault::Series { .. } | Fault::Readmit { .. });
+            if matches!(fault, Fault::Series { .. } | Fault::Readmit { .. }) {
+                times.nth(1);
+            }
             plan.faults.push(Planned { at, fault });
-            at += if is_long { 3 * period } else { period };
         }
     }
 
@@ -262,17 +315,38 @@ mod tests {
     use super::*;
 
     #[test]
-    fn consecutive_seeds_have_every_pair_of_a_probe_and_a_fault() {
-        let count = Probe::ALL.len() * PAIRED.len();
-        let mut pairs = BTreeSet::new();
-        for plan in (5_000..5_000 + count as u64).map(|seed| plan(seed, None)) {
-            let trigger = |fault| plan.knobs.trigger_of(fault).filter(|it| !it.on.ends_with('/'));
-            let first = plan.faults.iter().find_map(|it| Some((trigger(&it.fault)?.on, &it.fault)));
-            let (probe, fault) = first.expect("a fault waits for a probe");
-            pairs.insert((probe, fault.on_node(0).family()));
+    fn every_feature_probe_and_workload_gets_seeds() {
+        let plans = Vec::from_iter((0..3_000).map(|seed| plan(seed, None)));
+        for subjects::Feature { name, .. } in subjects::FEATURES {
+            let count = plans.iter().filter(|plan| feature(plan) == Some(name)).count();
+            assert!(50 < count, "{name}: {count}");
         }
-        assert_eq!(pairs.len(), count);
-        assert!(pairs.iter().all(|(_, fault)| paired_faults().contains(fault)));
+
+        let mut probes = BTreeSet::new();
+        for Plan { faults, knobs, .. } in &plans {
+            probes.extend(faults.iter().filter_map(|it| Some(knobs.trigger_of(&it.fault)?.on)));
+            probes.extend(faults.iter().filter_map(|it| knobs.step_of(&it.fault)?.on));
+        }
+        let missing = Vec::from_iter(Probe::ALL.iter().filter(|it| !probes.contains(it.name())));
+        assert!(missing.is_empty(), "{missing:?}");
+
+        // `Commands` has the themes of the other workloads of the model.
+        for workload in NamedWorkload::all().filter(|workload| workload.oracle() != "commands") {
+            assert!(plans.iter().any(|plan| plan.knobs.has_workload(workload)), "{workload:?}");
+        }
+    }
+
+    #[test]
+    fn chains_have_several_steps_and_begin_at_a_probe() {
+        let mut lengths = BTreeSet::new();
+        for Plan { faults, knobs, .. } in (0..200).map(|seed| plan(seed, None)) {
+            let steps = Vec::from_iter(faults.iter().filter_map(|it| knobs.step_of(&it.fault)));
+            for chain in steps.chunk_by(|one, other| one.chain == other.chain) {
+                assert!(chain[0].on.is_some());
+                lengths.insert(chain.len());
+            }
+        }
+        assert!(lengths.is_superset(&[2, 3, 4].into()), "{lengths:?}");
     }
 
     #[test]

@@ -67,6 +67,9 @@ impl Plan {
     /// Describes a fault, with its trigger if it has one.
     #[doc(hidden)]
     pub fn describe(&self, fault: &Fault) -> String {
+        if let Some(step) = self.knobs.step_of(fault) {
+            return step.describe(fault);
+        }
         let Some(Trigger { on, delay }) = self.knobs.trigger_of(fault) else {
             return fault.to_string();
         };

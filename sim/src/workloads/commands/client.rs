@@ -10,7 +10,7 @@ use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::{Protocol, Reply};
 
 use super::keyspace::Keyspace;
-use super::{ORACLE, PREFIX};
+use super::{ORACLE, PREFIX, detours};
 use crate::checkers::history::Outcome as Failure;
 use crate::checkers::rules::in_sync::replica_without;
 use crate::environment::fault::{Fault, NodeIndex};
@@ -54,18 +54,23 @@ impl Client {
         self.number % 10 % 3 == 2
     }
 
-    /// Some clients read from replicas, if those reads are linearizable.
     pub(super) async fn connect(&self, world: &World, node: NodeIndex) -> Option<Session> {
         // The model has the replies of RESP2.
         let address = World::client_address(node);
         let mut session = Session::connect_with(address, world.patience(), Protocol::Resp2).await?;
         session.recorder = Some(Recorder::new(node));
-        let (session, knobs) = (self.keyspace.select(world, session).await?, &world.plan.knobs);
-        let reads_replicas = self.number % 10 < knobs.replica_readers.max(1) as u32;
-        if reads_replicas && self.keyspace.has_log() && knobs.replica_staleness.is_zero() {
+        let session = self.keyspace.select(world, session).await?;
+        if self.reads_replicas(world) {
             return session.reading_replicas(Duration::ZERO).await;
         }
         Some(session)
+    }
+
+    /// Some clients read from replicas, if those reads are linearizable.
+    fn reads_replicas(&self, world: &World) -> bool {
+        let knobs = &world.plan.knobs;
+        let is_reader = self.number % 10 < knobs.replica_readers.max(1) as u32;
+        is_reader && self.keyspace.has_log() && knobs.replica_staleness.is_zero()
     }
 
     /// Returns the session unless it has ended, and the replies if no command has failed.
@@ -79,6 +84,10 @@ impl Client {
         if commands[0][0] == b"EVENKEEL" {
             return session.exchange(commands).await.ok().map(|_| (session, None));
         }
+        let expanded = detours::expand(commands, self.keyspace, self.reads_replicas(world));
+        let (sent, are_checked): (Vec<Command>, Vec<bool>) = expanded.into_iter().unzip();
+        let commands =
+            &Vec::from_iter(commands.iter().filter(|it| !detours::is_detour(it)).cloned());
         losses::sample(world);
         let start = (simulated::now_ns(), runtime::clock::wall_ms() as i64);
         let exchange = |command: &Command, outcome, (sent_ns, ended_ns)| Exchange {
@@ -92,9 +101,13 @@ impl Client {
         let mut exchanges = Vec::from_iter(commands.iter().map(unanswered));
         let number =
             self.with_history(world, commands, |it| it.begin(self.number, exchanges.clone()));
-        let mut answers = session.exchange_timed(commands, pause).await;
+        let mut answers = session.exchange_timed(&sent, pause).await;
+        let mut are_checked = are_checked.into_iter();
+        answers.retain(|_| are_checked.next() == Some(true));
         let mut replies = Vec::from_iter(answers.iter().map(|(reply, _)| convert(reply)));
-        if let ([command], [reply], [(_, span)]) = (commands, &mut replies[..], &mut answers[..]) {
+        if let ([command], [reply], [(_, span)]) =
+            (&commands[..], &mut replies[..], &mut answers[..])
+        {
             finish_scan(&mut session, command, reply).await?;
             span.1 = simulated::now_ns();
         }

@@ -6,6 +6,7 @@ use evenkeel_model::script::{self, Form};
 use evenkeel_model::{Command, Generator, GeneratorOptions, Theme};
 
 use super::client::{Client, PAUSE};
+use super::detours;
 use super::mix::Mix;
 use super::{PREFIX, Shared};
 use crate::random::Random;
@@ -22,7 +23,7 @@ const CHOICE_COUNT: usize = 2;
 /// With this many writes of unknown outcome, a group only gets reads, so that it can still be checked.
 const UNKNOWN_COUNT_MAX: usize = 7;
 /// A workload leaves no more groups untouched, and a quarter of that in little memory.
-const UNTOUCHED_COUNT_MAX: usize = 16;
+const UNTOUCHED_COUNT_MAX: usize = 32;
 
 #[derive(Debug, Default)]
 pub(super) struct Groups {
@@ -181,6 +182,8 @@ impl Group {
             if percent < mix.multi_percent + mix.script_percent && random.coin() {
                 drawn.extend(self.generator.draw_theme(theme));
             }
+            let detour = detours::draw(client.keyspace, &drawn, random);
+            commands.extend(detour.filter(|_| !commands.is_empty()));
             if drawn.contains(&words("MULTI")) {
                 // Transactions do not nest.
             } else if percent < mix.multi_percent {

@@ -25,14 +25,14 @@ pub(super) struct Keyspace {
 impl Keyspace {
     pub(super) fn of(world: &World, workload: NamedWorkload) -> Keyspace {
         use NamedWorkload::{
-            Appends, CachedBank, CachedCollections, Expiries, FieldTtls, Leases, MultiMaster,
-            MultiMasterCommands, PaxosCommands, PrimaryReplica, PrimaryReplicaCommands,
-            UntouchedKeys,
+            Appends, CachedBank, CachedCollections, DurableLeases, Eviction, Expiries, FieldTtls,
+            Leases, MergingTypes, MultiMaster, MultiMasterCommands, PaxosCommands, PrimaryReplica,
+            PrimaryReplicaCommands, Splits, UntouchedKeys,
         };
         let has = |all: &[NamedWorkload]| all.iter().any(|it| world.plan.knobs.has_workload(*it));
         let (mode, number) = match workload {
             MultiMasterCommands => (Replication::MultiMaster, 5),
-            UntouchedKeys if has(&[MultiMaster, MultiMasterCommands]) => {
+            UntouchedKeys if has(&[MultiMaster, MultiMasterCommands, MergingTypes]) => {
                 (Replication::MultiMaster, 5)
             }
             PaxosCommands => (Replication::Paxos, 6),
@@ -40,10 +40,14 @@ impl Keyspace {
                 (Replication::PrimaryReplica, losses::MODEL)
             }
             Appends | Expiries | FieldTtls | UntouchedKeys
-                if has(&[PrimaryReplica, CachedBank, Leases]) =>
+                if has(&[PrimaryReplica, CachedBank, Leases]) && !has(&[DurableLeases]) =>
             {
                 (Replication::PrimaryReplica, losses::MODEL)
             }
+            UntouchedKeys if has(&[PrimaryReplicaCommands]) => {
+                (Replication::PrimaryReplica, losses::MODEL)
+            }
+            UntouchedKeys if has(&[Eviction, Splits]) => (Replication::Paxos, 6),
             _ => (Replication::Paxos, 0),
         };
         Keyspace { mode, number }
@@ -62,8 +66,13 @@ impl Keyspace {
     }
 
     fn evicts(self, world: &World) -> bool {
-        self.mode == Replication::PrimaryReplica
-            && Random::new(world.plan.seed, "evicts").below(4) == 0
+        match self.mode {
+            Replication::PrimaryReplica => Random::new(world.plan.seed, "evicts").below(4) == 0,
+            Replication::Paxos => {
+                self.number != 0 && world.plan.knobs.has_workload(NamedWorkload::Eviction)
+            }
+            Replication::MultiMaster => false,
+        }
     }
 
     /// Selects the keyspace. If the node does not know it, requests its creation and ends the session.
@@ -82,6 +91,8 @@ impl Keyspace {
         if self.mode == Replication::PrimaryReplica {
             settings = settings
                 .with("MEMORY-MAX", if self.evicts(world) { CROWDED_BYTES } else { AMPLE_BYTES });
+        } else if self.evicts(world) {
+            settings = settings.and("WHEN-FULL", "evict");
         }
         // The model has neither default TTLs nor stale reads.
         let create = settings.with("DEFAULT-TTL-MS", 0).with("ACKS", "sync").create(&name, number);
@@ -105,9 +116,9 @@ impl Keyspace {
             } else {
                 lost_ns.filter(|_| is_cache).min()
             },
-            missed_keys_return: self.evicts(world) || !expiry_is_final,
+            missed_keys_return: is_cache && self.evicts(world) || !expiry_is_final,
             loses_updates: self.mode == Replication::MultiMaster,
-            loses_watches: is_cache || self.has_ranges(world),
+            loses_watches: is_cache || self.evicts(world) || self.has_ranges(world),
             // Only with small steps is a removal of these few members large enough.
             purges_sorted_sets: self.has_log() && world.plan.knobs.has_point("node/key-by-key"),
             orders_by_key: is_cache || world.plan.knobs.has_workload(NamedWorkload::KeyOrder),

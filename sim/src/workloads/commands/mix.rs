@@ -2,17 +2,20 @@
 
 use evenkeel_engine::limits::VALUE_SIZE_MAX;
 use evenkeel_model::Theme::{
-    self, Appends, Counters, Expiries, FieldTtls, Listings, Renewals, SortedSets, Strings,
+    self, Appends, Counters, Expiries, FieldTtls, Lifetimes, Listings, Renewals, SortedSets,
+    Strings,
 };
 
 use super::client::clock_error_ms;
 use super::keyspace::Keyspace;
 use crate::random::Random;
-use crate::scenarios::plan::{NamedWorkload, Replication, Setting};
+use crate::scenarios::plan::{Knobs, NamedWorkload, Replication, Setting};
 use crate::simulation::World;
 
 /// Memory budget in bytes that holds the collections of all groups.
 const COLLECTIONS_BYTES_MIN: u64 = 16 << 20;
+/// The same, if every key that can be spilled is.
+const SPILLED_BYTES_MIN: u64 = 64 << 10;
 /// Bytes that a value may grow by before it is set again.
 const SLACK: usize = 16 << 10;
 /// Stands for `Generator::draw`, which has every command and option.
@@ -48,7 +51,7 @@ impl Mix {
             depth_max: *random.pick(&[1, 4, 4, 12]),
             pipeline_count_max: 60,
             padding_max: *random.pick(&[0, 2_000, 40_000]),
-            has_collections: COLLECTIONS_BYTES_MIN <= knobs.memory_bytes && knobs.log_size_max == 0,
+            has_collections: has_room(knobs),
             think_us: 60_000,
         };
         let only = |theme| Mix {
@@ -97,11 +100,12 @@ impl Mix {
                 ..usual
             },
             NamedWorkload::UntouchedKeys => Mix {
-                themes: THEMES.map(Some).into(),
+                themes: [&THEMES.map(Some)[..], &[Some(Lifetimes); 6], &[ALL; 3]].concat(),
+                private_percent: 100,
                 depth_max: 6,
-                pipeline_count_max: 1,
+                pipeline_count_max: 3,
                 padding_max: 2_000,
-                think_us: 500_000,
+                think_us: 120_000,
                 ..usual
             },
             _ => usual,
@@ -125,7 +129,8 @@ impl Mix {
             (self.has_collections, self.script_percent) = (false, 0);
         }
         for theme in &mut self.themes {
-            let needs_collections = matches!(theme, Some(Appends | SortedSets | FieldTtls));
+            let needs_collections =
+                matches!(theme, Some(Appends | SortedSets | FieldTtls | Lifetimes));
             // Each field that may or may not have expired doubles the states of the model.
             if needs_collections && !self.has_collections
                 || *theme == Some(FieldTtls) && (version < 4 || clock_error_ms(&world.plan) != 0)
@@ -139,5 +144,13 @@ impl Mix {
     }
 }
 
-const THEMES: [Theme; 8] =
-    [Strings, Counters, Renewals, Expiries, Listings, Appends, SortedSets, FieldTtls];
+/// Returns whether the memory and the log hold the collections of all groups. Spilled keys need little memory, and
+/// an evicting keyspace makes room in its log.
+fn has_room(knobs: &Knobs) -> bool {
+    let has_memory = COLLECTIONS_BYTES_MIN <= knobs.memory_bytes
+        || knobs.has_point("node/shelve-all") && SPILLED_BYTES_MIN <= knobs.memory_bytes;
+    has_memory && (knobs.log_size_max == 0 || knobs.has_workload(NamedWorkload::Eviction))
+}
+
+const THEMES: [Theme; 9] =
+    [Strings, Counters, Renewals, Expiries, Listings, Appends, SortedSets, FieldTtls, Lifetimes];

@@ -1,12 +1,13 @@
 //! The `eviction` workload: clients write pages and lists to a keyspace with `when_full: evict`, beside `default`,
-//! which must lose no key. A page may be gone, but is never stale and never returns, and no write is refused.
+//! which must lose no key. A page may be gone, but is never stale and never returns, and no write is refused. A page that
+//! was just written is there.
 //!
 //! After healing, one client writes more than any log holds while a node is down. The newest pages and one that it
 //! keeps reading must then be there, and most of the oldest must not.
 
 use std::time::Duration;
 
-use evenkeel_runtime as runtime;
+use evenkeel_runtime::{self as runtime, simulated};
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::number::parse_integer;
 use evenkeel_wire::reply::Reply;
@@ -31,6 +32,8 @@ const PUSHED_COUNT: usize = 8;
 const PUSHES_PER_LIST: u64 = 4;
 /// The first pages of each client have no TTL.
 const LASTING_COUNT: usize = 2;
+/// In this time, the clients write only a small part of what a log holds.
+const FRESH_AGE_MAX: Duration = Duration::from_millis(50);
 
 const CHECK_TIME_MAX: Duration = Duration::from_secs(120);
 /// The check writes this many pages, of which the first and the last `CHECKED_COUNT` are read.
@@ -70,7 +73,14 @@ impl NamedClient for Client {
 
     fn draw(&self, _: &World, random: &mut Random) -> (&'static str, u64) {
         let verbs = ["add", "add", "add", "add", "rewrite", "read", "read", "push", "list"];
-        (*random.pick(&verbs), random.below(64))
+        // Half of the steps go to the oldest pages that may still exist, which eviction is about to take.
+        let oldest = self.pages.iter().skip(LASTING_COUNT).rposition(|page| page.is_gone);
+        let live_count = self.pages.len() - oldest.map_or(0, |gone| gone + LASTING_COUNT);
+        let age = match random.coin() {
+            true => (live_count as u64).saturating_sub(2 + random.below(8)),
+            false => random.below(64),
+        };
+        (*random.pick(&verbs), age)
     }
 
     async fn act(
@@ -115,9 +125,17 @@ impl Client {
         let was_unknown = std::mem::replace(&mut page.is_unknown, true);
         let (version, ttl) =
             (page.version + 1, if number < LASTING_COUNT { "" } else { " EX 3600" });
+        let sent_ns = simulated::now_ns();
         let reply = session.ask(&format!("SET {key} {version}:{}{ttl}", self.padding), 1).await?;
         check_accepted(world, &key, reply)?;
         *page = Page { version, is_gone: false, is_unknown: was_unknown };
+
+        // `TTL` does not count as a use of the key.
+        let is_gone = session.ask(&format!("TTL {key}"), 1).await? == Reply::Integer(-2);
+        let age = Duration::from_nanos(simulated::now_ns() - sent_ns);
+        if is_gone && age < FRESH_AGE_MAX {
+            fail(world, &key, format!("was evicted within {age:?} of its write"));
+        }
         Some(())
     }
 

@@ -59,17 +59,31 @@ pub(crate) struct Probe<'a> {
     node: NodeIndex,
     /// If set, every retry goes to this node unless it is redirected.
     pinned: Option<NodeIndex>,
+    /// Otherwise each connection draws its protocol.
+    uses_resp2: bool,
     session: Option<Session>,
     pub(crate) last_error: String,
 }
 
 impl<'a> Probe<'a> {
     pub(crate) fn new(world: &'a World, keyspace: u8) -> Probe<'a> {
-        Probe { world, keyspace, node: 0, pinned: None, session: None, last_error: String::new() }
+        Probe {
+            world,
+            keyspace,
+            node: 0,
+            pinned: None,
+            uses_resp2: false,
+            session: None,
+            last_error: String::new(),
+        }
     }
 
     pub(crate) fn pinned_to(self, node: NodeIndex) -> Probe<'a> {
         Probe { node, pinned: Some(node), ..self }
+    }
+
+    pub(crate) fn with_resp2(self) -> Probe<'a> {
+        Probe { uses_resp2: true, ..self }
     }
 
     pub(crate) async fn ask(&mut self, command: &str) -> Reply {
@@ -128,6 +142,9 @@ impl<'a> Probe<'a> {
             Some(session) => session,
             None => {
                 let mut session = auxiliary::connect(self.world, self.node).await?;
+                if self.uses_resp2 {
+                    session.exchange(&[words("HELLO 2")]).await.ok()?;
+                }
                 let select = [words(&format!("SELECT {}", self.keyspace))];
                 (session.exchange(&select).await.ok()? == [Reply::OK]).then_some(session)?
             }

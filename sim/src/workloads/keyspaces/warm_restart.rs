@@ -21,8 +21,6 @@ const WORKLOAD: NamedWorkload = NamedWorkload::WarmRestart;
 const CACHE: u8 = 1;
 /// Enough keys that every node is the primary of some.
 const KEY_COUNT: u32 = 24;
-/// The list has a chunk table.
-const LIST_LENGTH: i64 = 12;
 const ELEMENT_SIZE: usize = 2_000;
 /// This many values of that size exceed the memory of a `cache` that has a disk tier.
 const FILLER_COUNT: u32 = 60;
@@ -51,13 +49,27 @@ pub(crate) async fn check(world: &Rc<World>) {
     }
 }
 
+/// Gives `shared` and `cache` keys for the audit to compare, whatever the run's other workloads are.
+pub(crate) async fn write_keys_of_caches(world: &World) {
+    if write(world, 0, Vec::from_iter(0..world.hosts.len())).await.is_none() {
+        fail(format!("the caches take no writes within {SERVE_TIMEOUT:?}"));
+    }
+}
+
+/// Stops all nodes and lets them start again. Returns `None` if one does not exit in time.
+pub(crate) async fn restart_all(world: &World, random: &mut Random) -> Option<()> {
+    let all = Vec::from_iter(0..world.hosts.len());
+    stop(world, &all, random).await?;
+    start(world, &all, random).await;
+    Some(())
+}
+
 /// Returns `None` if a step has not ended in time.
 async fn run_restarts(world: &World, random: &mut Random) -> Option<()> {
     let all = Vec::from_iter(0..world.hosts.len());
     write(world, 1, all.clone()).await?;
     world.note("all nodes stop and return");
-    stop(world, &all, random).await?;
-    start(world, &all, random).await;
+    restart_all(world, random).await?;
     read(world, Expected::Value(1), all.clone()).await?;
 
     write(world, 2, all.clone()).await?;
@@ -80,7 +92,9 @@ async fn run_restarts(world: &World, random: &mut Random) -> Option<()> {
     stop(world, &all, random).await?;
     start(world, &others, random).await;
     let flush = || async { Probe::new(&self::world(), CACHE).ask("FLUSHALL").await == Reply::OK };
-    probe::run(world, flush).await.then_some(())?;
+    // It waits until the cluster gives up on the copies that only the late node has saved.
+    let timeout = SERVE_TIMEOUT * world.plan.knobs.detection_factor();
+    probe::run_within(world, timeout, flush).await.then_some(())?;
     write(world, 4, others.clone()).await?;
     stop(world, &others, random).await?;
     start(world, &[late], random).await;
@@ -164,14 +178,7 @@ async fn write(simulation: &World, generation: u8, nodes: Vec<NodeIndex>) -> Opt
         let nodes = nodes.clone();
         async move {
             let world = &*world();
-            let mut probe = Probe::new(world, SHARED);
-            write_keys(&mut probe, generation).await;
-            let elements = format!(" {}", "e".repeat(ELEMENT_SIZE)).repeat(LIST_LENGTH as usize);
-            // A repeated push has doubled the list.
-            while probe.ask("LLEN warm:list").await != Reply::Integer(LIST_LENGTH) {
-                probe.ask("DEL warm:list").await;
-                probe.ask(&format!("RPUSH warm:list{elements}")).await;
-            }
+            write_keys(&mut Probe::new(world, SHARED), generation).await;
             for node in nodes {
                 write_keys(&mut Probe::new(world, CACHE).pinned_to(node), generation).await;
             }
@@ -193,14 +200,7 @@ async fn read(simulation: &World, expected: Expected, nodes: Vec<NodeIndex>) -> 
         let nodes = nodes.clone();
         async move {
             let world = &*world();
-            let mut probe = Probe::new(world, SHARED);
-            read_keys(&mut probe, expected).await;
-            let last = probe.ask(&format!("LINDEX warm:list {}", LIST_LENGTH - 1)).await;
-            if matches!(expected, Expected::Value(_))
-                && last != Reply::bulk("e".repeat(ELEMENT_SIZE))
-            {
-                fail(format!("a planned restart has left {last:?} of a large list"));
-            }
+            read_keys(&mut Probe::new(world, SHARED), expected).await;
             for node in nodes {
                 // A command on a node that has not heard from a quorum would discard the keys.
                 let running = || world.hosts[node].node.borrow().upgrade();

@@ -1,7 +1,7 @@
 //! Draws a few related commands on three keys, with unique values. When several clients share the keys,
 //! such commands race far more often than those of `Generator::draw`.
 //!
-//! **Invariant.** A generator is used with one theme, so its keys keep their types.
+//! **Invariant.** A generator is used with one theme, so its keys keep their types, except in `Lifetimes`.
 
 use super::Generator;
 use crate::Command;
@@ -12,6 +12,9 @@ use crate::value::Type;
 /// The size of a field or a member with which a few dozen of them need chunks.
 const ELEMENT_SIZE: usize = 200;
 const ELEMENT_COUNT: usize = 48;
+/// A generated TTL is at most this long, or longer than a day.
+#[doc(hidden)]
+pub const SHORT_LIFETIME_MS_MAX: usize = 10_000;
 
 /// A set of related commands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,6 +36,8 @@ pub enum Theme {
     SortedSets,
     /// The fields of hashes with chunks expire during the run.
     FieldTtls,
+    /// Keys change their type, and get and lose TTLs that end during the run, soon after it or never.
+    Lifetimes,
 }
 
 /// The alternatives of a theme, each with its weight. `$a`, `$b` and `$c` are the keys in a drawn order,
@@ -107,6 +112,19 @@ const FIELD_TTLS: Templates = &[
     (1, "HGETALL $a"),
     (1, "HGET $a $element"),
 ];
+const LIFETIMES: Templates = &[
+    (3, "SET $a $padded PX $lifetime"),
+    (1, "SET $a $padded"),
+    (1, "DEL $a; RPUSH $a $mark $padded; PEXPIRE $a $lifetime"),
+    (1, "DEL $a; SADD $a $mark $element; PEXPIRE $a $lifetime"),
+    (1, "DEL $a; HSET $a $element $padded; PEXPIRE $a $lifetime"),
+    (1, "DEL $a; HSET $a $elements; PEXPIRE $a $lifetime"),
+    (1, "DEL $a; ZADD $a $unique $element; PEXPIRE $a $lifetime"),
+    (1, "PEXPIRE $a $lifetime"),
+    (1, "PERSIST $a"),
+    (1, "RENAME $a $b"),
+    (1, "TYPE $a; PEXPIRETIME $a"),
+];
 
 impl Theme {
     fn templates(self) -> Templates {
@@ -119,6 +137,7 @@ impl Theme {
             Theme::Appends => APPENDS,
             Theme::SortedSets => SORTED_SETS,
             Theme::FieldTtls => FIELD_TTLS,
+            Theme::Lifetimes => LIFETIMES,
         }
     }
 
@@ -230,6 +249,11 @@ impl Generator {
             "$brief" => (1 + self.below(8)).to_string(),
             "$short" => (20 + self.below(600)).to_string(),
             "$ttl" => self.pick(&["20", "150", "700", "2500"]).to_owned(),
+            "$lifetime" => match self.below(6) {
+                0 => self.theme_argument("$short"),
+                1..4 => (1 + self.below(SHORT_LIFETIME_MS_MAX)).to_string(),
+                _ => "864000000".to_owned(),
+            },
             literal => literal.to_owned(),
         }
     }

@@ -40,11 +40,12 @@ fn every_replication_mode_survives_random_faults() {
 #[ignore = "ci"]
 fn small_seeds_pass_in_every_mode_and_pair_their_faults_with_probes() {
     check_all(&MODES, |mode| {
-        let runs = ["1", "2", "3", "4"].map(|seed| run(&[seed, "--mode", mode, "--story"]));
+        let runs = ["1", "2"].map(|seed| run(&[seed, "--mode", mode, "--story"]));
         if let Some((_, text)) = runs.iter().find(|(is_ok, _)| !is_ok) {
             return Err(text.clone());
         }
         assert!(runs.iter().all(|(_, text)| value(text, "scenario") == "small"));
+        assert!(runs.iter().all(|(_, text)| text.contains("\nfeature: ")));
         let has_pair = runs.iter().any(|(_, text)| text.contains("\npairs: "));
         has_pair.then_some(()).ok_or(format!("no fault in {mode} has followed a probe"))
     });

@@ -152,7 +152,8 @@ fn purge<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalRe
     }
     Probe::FieldsPurged.reach_if(|| hash.has_expired_fields());
     hash.purge_fields(
-        (PURGE_SIZE_MAX / (hash.element_size_max() + 1)).clamp(1, batch_limit(PURGE_COUNT_MAX)),
+        (PURGE_SIZE_MAX / (hash.element_size_max() + 1))
+            .clamp(1, batch_limit(PURGE_COUNT_MAX, "field-purge")),
     )?;
     let next = Reply::Integer(hash.earliest_expiry() as i64);
     evaluation.save(hash, &[Event::Hash("hexpired")]).map(|()| next)

@@ -89,7 +89,7 @@ fn dump_page<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> Ev
     let number = |index| at_least(arguments, index, 0, "ERR invalid page");
     let (start, count) = (number(1)?, number(2)?);
     let Some(found) = evaluation.lookup(key) else { return Ok(Reply::Null) };
-    let is_whole = |size: usize| start == 0 && size <= batch_limit(STRING_SIZE_MAX);
+    let is_whole = |size: usize| start == 0 && size <= batch_limit(STRING_SIZE_MAX, "dump-size");
     let (writer, count, next) =
         match KINDS.into_iter().find(|it| Some(it.0) == Kind::of(found.value_type)) {
             None => {

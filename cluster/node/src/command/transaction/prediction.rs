@@ -11,7 +11,7 @@ use bytes::Bytes;
 use evenkeel_core::probes::Probe;
 use evenkeel_wire::reply::Reply;
 
-use crate::diagnostics::buggify::{BuggifyPoint, buggify};
+use crate::diagnostics::buggify::{BuggifyPoint, buggify_at};
 use crate::evaluation::value_size;
 
 /// Most scripts have found their keys by this round.
@@ -42,7 +42,7 @@ impl Prediction {
     /// `round` is the number of earlier evaluations.
     pub(super) fn new(round: u32) -> Prediction {
         Prediction {
-            is_enabled: ROUND_MIN <= round || buggify(BuggifyPoint::KeyByKey),
+            is_enabled: ROUND_MIN <= round || buggify_at(BuggifyPoint::KeyByKey, "prediction"),
             allowed_size: PREDICTED_SIZE_MIN,
             ..Prediction::default()
         }

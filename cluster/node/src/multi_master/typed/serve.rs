@@ -193,7 +193,8 @@ pub(in crate::multi_master) fn encode_for_read(versions: &VersionSet) -> Bytes {
 }
 
 fn is_sent_whole(versions: &VersionSet) -> bool {
-    versions.is_plain() || versions.elements_size() <= batch_limit(SENT_WHOLE_SIZE_MAX)
+    versions.is_plain()
+        || versions.elements_size() <= batch_limit(SENT_WHOLE_SIZE_MAX, "sent-whole")
 }
 
 /// A merge cannot be refused, so what all replicas write on their own must fit in one frame together.

@@ -20,6 +20,7 @@ use crate::primary_replica::keyspace::Keyspace;
 use crate::primary_replica::receipts::Origin;
 use crate::primary_replica::replies::Executed;
 use crate::primary_replica::waiting::NotExecuted::{self, Unavailable};
+use crate::protocol_events::Subject;
 
 impl Participant {
     pub(in crate::primary_replica) fn execute_shard_step(
@@ -106,6 +107,7 @@ impl Participant {
             let entry = Entry::Decision { shard: shard.shard, transaction: id, shards: others };
             self.host.write_entries.borrow_mut().add(shard, &entry);
         }
+        self.host.observe_change(shard, Subject::Outcome(id));
         let reply = Verdict::Committed.encode();
         self.host.add_receipt(keyspace, shard, origin, &reply);
         let mut part = own.parts.remove(&shard.shard).expect("a decider has writes");
@@ -128,6 +130,7 @@ impl Participant {
     ) {
         let entry = Entry::Unmark { shard: shard.shard, transaction: id };
         self.host.write_entries.borrow_mut().add(shard, &entry);
+        self.host.observe_change(shard, Subject::Outcome(id));
         self.finish_part(keyspace, shard, &mut intent.writes.part, verdict, now);
         if keyspace.locks().unlock(&intent.keys, id) {
             self.host.wakeup.wake();

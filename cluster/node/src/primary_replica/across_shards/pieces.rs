@@ -105,7 +105,7 @@ impl Pieces {
     /// Returns where to add an item of this size.
     fn part(&mut self, (shard, node): Place, added: usize) -> &mut ShardWrites {
         let (pieces, size) = self.by_node.entry(node).or_default();
-        if pieces.is_empty() || batch_limit(PIECE_SIZE).max(256) <= *size {
+        if pieces.is_empty() || batch_limit(PIECE_SIZE, "intent-pieces").max(256) <= *size {
             pieces.push(Writes::default());
             *size = 0;
         }

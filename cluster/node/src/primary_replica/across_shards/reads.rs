@@ -45,7 +45,8 @@ impl Participant {
         }
         let cache = keyspace.cache();
         let wall_ms = self.host.context.wall_ms();
-        let mut early = Early { budget: batch_limit(EARLY_BYTES_MAX), chunks: Vec::new() };
+        let mut early =
+            Early { budget: batch_limit(EARLY_BYTES_MAX, "early-reads"), chunks: Vec::new() };
         let mut keys = Vec::with_capacity(ids.len());
         for key in &read.keys {
             let slot = slots::slot(key);
@@ -154,7 +155,7 @@ fn values_of(store: &Store, keys: &[Bytes]) -> Option<Vec<KeyWrite>> {
             value: value.map(Bytes::copy_from_slice),
             ..KeyWrite::default()
         });
-        if batch_limit(PIECE_SIZE) <= size {
+        if batch_limit(PIECE_SIZE, "read-pieces") <= size {
             break;
         }
     }

@@ -225,6 +225,12 @@ impl ShardStep {
     pub(crate) fn is_commit(&self) -> bool {
         matches!(self.action, Some(ShardAction::Commit(_)))
     }
+
+    /// Returns the transaction, if the reply says that this shard has its commit.
+    pub(crate) fn confirmed_by(&self, reply: &Reply) -> Option<TransactionId> {
+        let reports_outcome = !matches!(self.action, Some(ShardAction::Forget(())));
+        (reports_outcome && Verdict::decode(reply) == Some(Verdict::Committed)).then_some(self.id)
+    }
 }
 
 impl ShardWrites {

@@ -160,6 +160,12 @@ impl RecoveredGroup {
         self.commit = index;
     }
 
+    /// Returns the payloads of the committed entries that are in memory.
+    pub(crate) fn committed_payloads(&mut self) -> impl Iterator<Item = (LogIndex, &[u8])> {
+        self.sort_entries();
+        self.entries.range(..=self.commit).map(|(index, (_, payload, _))| (*index, &payload[..]))
+    }
+
     /// Returns the consensus core's recovered state, the state machine and the disk locations of
     /// the unapplied entries.
     ///

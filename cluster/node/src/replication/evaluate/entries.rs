@@ -105,7 +105,7 @@ impl Evaluated {
     /// Leaves out conditions that cannot fail, if there are many. A key without a pending write keeps its
     /// version until the entry is applied, and after a change of leader the entry has no effect.
     pub(crate) fn drop_certain_conditions(&mut self, group: &Group, store: &Store) {
-        if self.conditions.len() <= batch_limit(KEPT_CONDITION_COUNT) {
+        if self.conditions.len() <= batch_limit(KEPT_CONDITION_COUNT, "kept-conditions") {
             return;
         }
         // A key may expire between the entries of a large write.
@@ -134,7 +134,7 @@ impl Evaluated {
         }
         let size = self.leading.iter().map(operation_size).sum::<usize>()
             + by_entry(&self.leading).count() * self.context(group, 0).encode().len();
-        if size <= batch_limit(STRING_SIZE_MAX) {
+        if size <= batch_limit(STRING_SIZE_MAX, "entry-size") {
             return Ok(false);
         } else if LARGE_SIZE_MAX < size {
             return Err(too_many_chunks(LARGE_SIZE_MAX));

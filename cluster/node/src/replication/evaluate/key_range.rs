@@ -21,7 +21,7 @@ use evenkeel_wire::reply::Reply;
 
 use super::{Draft, Evaluator};
 use crate::command::{AllKeys, OwnedInvocation};
-use crate::diagnostics::buggify::{BuggifyPoint, buggify};
+use crate::diagnostics::buggify::{BuggifyPoint, buggify_at};
 use crate::encoding::bounds::{Bounds, Interval, key_bounds};
 use crate::evaluation::Write;
 use crate::replication::{Attempt, Group};
@@ -230,7 +230,8 @@ impl Draft<'_> {
         is_reverse: bool,
         value_size: impl Fn(&[u8]) -> usize,
     ) -> (Vec<Bytes>, Option<Bytes>) {
-        let count_max = if buggify(BuggifyPoint::KeyByKey) { 1 } else { CHUNK_COUNT_MAX };
+        let count_max =
+            if buggify_at(BuggifyPoint::KeyByKey, "key-range") { 1 } else { CHUNK_COUNT_MAX };
         let (mut keys, mut next, mut size) = (Vec::new(), None, 0);
         self.store.walk_range(key_bounds(interval), is_reverse, |_, key| {
             size += operation_size_max(key.len(), value_size(key));

@@ -226,6 +226,7 @@ impl Groups {
         let entry = AppliedEntry {
             group: group.number,
             index,
+            payload,
             time_ms: machine.time_ms,
             bounds: group.bounds(&self.context),
             digest: digest(digest(0, &bounds), &machine.transactions.encode()),

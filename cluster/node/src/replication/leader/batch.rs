@@ -20,7 +20,7 @@ impl Leader {
     pub(super) fn admits_batch(&self, group: &Group, request: &Request) -> bool {
         group.need_of(request).is_none()
             && self.quota.has_space_for_put()
-            && !buggify_sometimes(BuggifyPoint::KeyByKey)
+            && !buggify_sometimes(BuggifyPoint::KeyByKey, "batch-declined")
     }
 
     /// Another copy of a retry may still be applied, and only the log can tell.

@@ -8,7 +8,7 @@ use evenkeel_core::probes::Probe;
 
 use super::{Attempt, Leader};
 use crate::context::now;
-use crate::diagnostics::buggify::{BuggifyPoint, buggify};
+use crate::diagnostics::buggify::{BuggifyPoint, buggify_at};
 use crate::encoding::entry::RequestId;
 use crate::replication::evaluate::Evaluated;
 use crate::replication::group::Group;
@@ -62,7 +62,7 @@ impl Leader {
         request: &Request,
         mut evaluated: Evaluated,
     ) -> Attempt<LogIndex> {
-        let count = if buggify(BuggifyPoint::KeyByKey) { 1 } else { ENTRY_COUNT };
+        let count = if buggify_at(BuggifyPoint::KeyByKey, "large-write") { 1 } else { ENTRY_COUNT };
         for _ in 0..count {
             let (now_ms, is_last) = (group.time_ms(), !evaluated.has_leading_entries());
             let attempt = self.check_quota(request, &evaluated).unwrap_or_else(|| match evaluated

@@ -133,7 +133,7 @@ impl Collector {
             view,
             key_of: &|number| hidden_keys::chunk(&self.root, self.id, number),
             marked: &mut self.marked,
-            budget: batch_limit(MARK_COUNT_MAX),
+            budget: batch_limit(MARK_COUNT_MAX, "garbage-marks"),
             on_disk: Vec::new(),
         };
         let is_complete = links.and_then(|links| marking.visit(links));
@@ -167,8 +167,8 @@ impl Collector {
                 writes.push(Write::Delete { key: Bytes::copy_from_slice(key) });
             }
             count += 1;
-            let is_last =
-                count == EXAMINED_COUNT_MAX || writes.len() == batch_limit(DELETE_COUNT_MAX);
+            let is_last = count == EXAMINED_COUNT_MAX
+                || writes.len() == batch_limit(DELETE_COUNT_MAX, "garbage-deletes");
             if is_garbage || is_last {
                 next.get_or_insert_with(|| key.to_vec());
             }

@@ -17,7 +17,7 @@ use crate::command::codec::fold_query;
 use crate::command::transaction::Transaction;
 use crate::command::{OwnedInvocation, Statement};
 use crate::context::{Feature, NodeContext};
-use crate::diagnostics::buggify::{BuggifyPoint, buggify};
+use crate::diagnostics::buggify::{BuggifyPoint, buggify_at};
 use crate::evaluation::View;
 
 /// Sources of a smaller total size are read as they are.
@@ -56,7 +56,7 @@ impl Conditional {
             sources.iter().partition(|key| Some(*key) == destination);
         let folds = divide(&sources, reader.read_set(), |key| reader.shard_of(key));
         let size: usize = folds.iter().map(|fold| fold.size).sum();
-        if size < SOURCE_BYTES_MIN && !buggify(BuggifyPoint::KeyByKey) {
+        if size < SOURCE_BYTES_MIN && !buggify_at(BuggifyPoint::KeyByKey, "fold") {
             return Ok(None);
         }
         let mut arguments = Vec::from_iter(head.iter().chain(kept).cloned());

@@ -30,7 +30,7 @@ use crate::command::transaction::Transaction;
 use crate::command::{Invocation, OwnedInvocation, Statement};
 use crate::config::ClusterMode;
 use crate::context::Feature;
-use crate::diagnostics::buggify::{BuggifyPoint, buggify};
+use crate::diagnostics::buggify::{BuggifyPoint, buggify_at};
 use crate::diagnostics::observe::digest;
 use crate::pipeline::{Caller, Entry, Kind, Permit, Slots};
 use crate::router::split::stopping_error;
@@ -91,7 +91,7 @@ impl GroupClient {
     /// those of their key, whose value is then logged once.
     #[inline]
     pub(crate) fn batch_for(&self, group: u32, command: &Invocation<'_>) -> Option<BatchId> {
-        if self.batches.credit.get() < 0 && !buggify(BuggifyPoint::KeyByKey) {
+        if self.batches.credit.get() < 0 && !buggify_at(BuggifyPoint::KeyByKey, "batch-credit") {
             self.batches.credit.update(|credit| credit + 1);
             return None;
         }

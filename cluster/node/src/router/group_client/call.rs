@@ -524,11 +524,14 @@ impl ShardCall for GroupCall {
             self.timeouts().wait(*deadline, || self.outlook(), pin!(sending)).await
         };
         let answer = match forwarded.unwrap_or((ForwardResult::Lost, false)) {
-            (ForwardResult::Reply(_), _) if buggify_sometimes(BuggifyPoint::AnswerLost) => {
+            (ForwardResult::Reply(_), _)
+                if buggify_sometimes(BuggifyPoint::AnswerLost, "answer-lost") =>
+            {
                 ForwardResult::Lost
             }
             (answer, is_late) => {
-                let is_delayed = !self.is_write && buggify_sometimes(BuggifyPoint::AnswerLate);
+                let is_delayed =
+                    !self.is_write && buggify_sometimes(BuggifyPoint::AnswerLate, "answer-late");
                 if is_delayed {
                     runtime::sleep(2 * RETRY_PAUSE).await;
                 }
@@ -597,11 +600,11 @@ pub(crate) fn timed_out(may_be_applied: bool) -> Reply {
     }
 }
 
+#[cfg(test)]
+mod tests;
+
 /// Returns the error for a request whose keyspace was dropped while it ran.
 fn keyspace_dropped(may_be_applied: bool) -> Reply {
     let kind = if may_be_applied { ErrorKind::Incomplete } else { ErrorKind::FailedPrecondition };
     kind.reply("the keyspace was dropped")
 }
-
-#[cfg(test)]
-mod tests;

@@ -185,7 +185,8 @@ impl<'v, 'a> Chunks<'v, 'a> {
 
     /// Returns whether a removed subtree should not be read. `missing_count` nodes are on disk.
     pub(super) fn skips_subtrees(&self, missing_count: usize) -> bool {
-        batch_limit(SUBTREE_DELETE_COUNT_MAX) <= self.writes.len() + missing_count
+        batch_limit(SUBTREE_DELETE_COUNT_MAX, "subtree-deletes")
+            <= self.writes.len() + missing_count
             && self.may_leave_garbage()
     }
 
@@ -196,7 +197,9 @@ impl<'v, 'a> Chunks<'v, 'a> {
     }
 
     pub(super) fn delete(&mut self, number: u64) {
-        if batch_limit(DELETE_COUNT_MAX) <= self.writes.len() && self.may_leave_garbage() {
+        if batch_limit(DELETE_COUNT_MAX, "chunk-deletes") <= self.writes.len()
+            && self.may_leave_garbage()
+        {
             return self.leave_garbage();
         }
         self.writes.extend(self.id.map(|id| Update::delete(self.key(id, number))));

@@ -109,7 +109,7 @@ impl<'v> Compact<'v> {
     }
 
     pub(super) fn is_too_large(&self) -> bool {
-        batch_limit(LEN_MAX) < self.len || SIZE_MAX < self.bytes.len()
+        batch_limit(LEN_MAX, "compact-length") < self.len || SIZE_MAX < self.bytes.len()
     }
 
     /// Returns the size of the largest name together with its value, as text.

@@ -64,7 +64,8 @@ impl<'v, 'a> Evaluation<'v, 'a> {
         self.writes.extend(source.has_stale_members().then(|| put_marker(to)));
         let count = source.len() + source.members.len();
         if chunking.copies
-            && batch_limit(DIRECT_SIZE_MAX) < count * (source.element_size_max + ELEMENT_OVERHEAD)
+            && batch_limit(DIRECT_SIZE_MAX, "direct-copy")
+                < count * (source.element_size_max + ELEMENT_OVERHEAD)
             && self.adopt_copy([from, to], root, found)?
         {
             return Ok(());

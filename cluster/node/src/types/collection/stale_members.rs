@@ -25,7 +25,7 @@ impl Collection<'_, '_> {
 
     /// Removes some stale members from a scan cursor on. Returns the next cursor, or 0.
     pub(crate) fn purge(&mut self, mut cursor: u64) -> Result<u64> {
-        let count_max = batch_limit(PURGE_COUNT);
+        let count_max = batch_limit(PURGE_COUNT, "member-purge");
         let count = (PURGE_SIZE / (self.element_size_max + 1)).clamp(1, count_max);
         let (mut members, mut size) = (Vec::new(), 0);
         while members.len() < count_max && size < PURGE_SIZE {
@@ -46,7 +46,8 @@ impl Collection<'_, '_> {
     pub(super) fn may_leave_stale(&self, count: usize) -> bool {
         let size = self.element_size_max + ELEMENT_OVERHEAD;
         let processed = (count * (LEAF_SIZE_MAX + size)).min(self.members.len() * size);
-        self.chunks.may_leave_garbage() && batch_limit(REMOVAL_SIZE_MAX) < processed
+        self.chunks.may_leave_garbage()
+            && batch_limit(REMOVAL_SIZE_MAX, "member-removal") < processed
     }
 
     /// Removes those of the names that are stale. That alone is no reason to save the collection.

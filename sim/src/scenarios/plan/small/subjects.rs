@@ -1,25 +1,36 @@
-//! The workloads of small seeds, the probes that each reaches, and what the rare probes need.
-//! A new probe joins through its area. It needs a row of `NEEDS` only if `cargo sim` reports that it is
+//! The features that share the small seeds, their workloads, the probes that each reaches, and what the rare probes
+//! need. A new probe joins through its area. It needs a row of `NEEDS` only if `cargo sim` reports that it is
 //! never reached.
 
 use std::time::Duration;
 
+use evenkeel_core::placement::catalog::VERSION_SUPPORTED;
 use evenkeel_core::probes::Probe;
 
 use self::Need::{
-    Cause, ColdValues, Knob, MainClients, Paxos, Shards, ShortLog, SmallLog, SmallSteps, Sometimes,
-    SpareNode, Workload,
+    Cause, ColdValues, Corruption, Knob, MainClients, Paxos, PlannedStops, Shards, ShortLog,
+    SmallLog, SmallSteps, Sometimes, SpareNode, Workload,
 };
 use super::super::NamedWorkload::{
-    Bank, CachedBank, Capacity, Commands, DurableLeases, Eviction, Gossip, Leases, MergingTypes,
-    MultiMaster, MultiMasterCommands, Orderings, PaxosCommands, PaxosKeyspaces, PrimaryReplica,
-    PrimaryReplicaCommands, PubSub, Queues, Raft, Rebalancer, RedisPort, Refills, Splits, Tracking,
-    Transfers, TypedClients, Zones,
+    Bank, CachedBank, Capacity, Commands, DurableLeases, Eviction, Gossip, Leases, ManyKeys,
+    MergingTypes, MultiMaster, MultiMasterCommands, Orderings, PaxosCommands, PaxosKeyspaces,
+    PrimaryReplica, PrimaryReplicaCommands, PubSub, Queues, Raft, Rebalancer, RedisPort, Refills,
+    Splits, Tracking, Transfers, TypedClients, WarmRestart, Zones,
 };
 use super::super::families::Family;
-use super::super::{NamedWorkload, ObjectKind, Plan, Replication};
+use super::super::{NamedWorkload, ObjectKind, Plan, Planned, Replication};
+use crate::environment::disk::image::Rot;
+use crate::environment::fault::{Fault, KillMode};
 use crate::random::Random;
 
+pub(super) struct Feature {
+    pub(super) name: &'static str,
+    /// Its weight among the features.
+    share: u32,
+    subjects: &'static [Subject],
+}
+
+/// One way to exercise a feature.
 pub(super) struct Subject {
     mode: Replication,
     /// The oldest cluster version at which its clients may start.
@@ -52,13 +63,20 @@ pub(super) enum Need {
     ColdValues,
     /// Small data is handled like large data.
     SmallSteps,
+    /// A node restarts with a corrupt log.
+    Corruption,
+    /// Chains of faults end with a planned stop of several nodes.
+    PlannedStops,
     /// One run in this many has the part.
     Sometimes(u64, &'static Need),
 }
 
+const LATEST: u64 = VERSION_SUPPORTED as u64;
 const TYPED: Need = Sometimes(3, &Workload(TypedClients));
 const REDIRECT: Need = Sometimes(8, &Knob("redirect"));
-const CONSENSUS: &str = "consensus/ paxos/ raft/ storage/";
+const CONSENSUS: &str = "consensus/ paxos/ raft/";
+const CACHE_TRANSACTIONS: &str = "primary-replica/ primary-replica/table- primary-replica/keys- primary-replica/co \
+    primary-replica/marked- primary-replica/locked- primary-replica/receipt-";
 
 const fn durable(version_min: u64, probes: &'static str, needs: &'static [Need]) -> Subject {
     Subject { mode: Replication::Paxos, version_min, probes, needs }
@@ -68,65 +86,97 @@ const fn cached(version_min: u64, probes: &'static str, needs: &'static [Need]) 
     Subject { mode: Replication::PrimaryReplica, version_min, probes, needs }
 }
 
-const fn multi_master(probes: &'static str, needs: &'static [Need]) -> Subject {
-    Subject { mode: Replication::MultiMaster, version_min: 3, probes, needs }
+const fn multi_master(version_min: u64, probes: &'static str, needs: &'static [Need]) -> Subject {
+    Subject { mode: Replication::MultiMaster, version_min, probes, needs }
 }
 
-const SUBJECTS: &[Subject] = &[
-    durable(1, "consensus/ paxos/ raft/ storage/ storage/write-", &[MainClients, TYPED, REDIRECT]),
-    durable(
-        2,
-        "consensus/ paxos/ raft/ storage/ consensus/batch- consensus/writes-",
-        &[Workload(Commands), Sometimes(3, &Knob("ranges")), REDIRECT],
-    ),
-    durable(1, "consensus/ paxos/ raft/ storage/ storage/expiring-", &[Knob("timed_keys")]),
-    durable(1, CONSENSUS, &[Knob("flushes")]),
-    durable(1, "storage/", &[Knob("cache_disk")]),
-    durable(3, CONSENSUS, &[Workload(PubSub)]),
-    durable(4, "consensus/", &[Workload(RedisPort)]),
-    durable(3, CONSENSUS, &[Workload(PaxosKeyspaces), TYPED, REDIRECT]),
-    durable(3, "transaction/ chunks/ storage/", &[Workload(Commands), Shards]),
-    durable(3, "transaction/ transaction/intent- transaction/reply-", &[Workload(Bank), Shards]),
-    durable(3, "transaction/ split/ split/transaction-", &[Workload(Bank), Workload(Splits)]),
-    durable(3, "split/", &[Workload(PaxosKeyspaces), Workload(Splits), TYPED]),
-    durable(3, "split/", &[Workload(PaxosCommands), Workload(Splits)]),
-    durable(3, "chunks/ chunks/sta chunks/large- storage/", &[Workload(Queues), Shards]),
-    durable(3, "tracking/ consensus/", &[Workload(Tracking), Shards]),
-    durable(5, "leases/", &[Workload(Leases), Workload(DurableLeases), Shards]),
-    durable(5, "eviction/", &[Workload(Eviction)]),
-    durable(
-        5,
-        "consensus/ storage/",
-        &[Workload(Refills), Sometimes(2, &Workload(Commands)), Sometimes(2, &Workload(Orderings))],
-    ),
-    durable(5, "consensus/ storage/", &[Workload(Transfers), SmallSteps]),
-    durable(3, "rebalancer/", &[Workload(PaxosKeyspaces), Shards]),
-    cached(3, "primary-replica/ rebalancer/", &[Workload(PrimaryReplica), TYPED, REDIRECT]),
-    cached(
-        3,
-        "primary-replica/ primary-replica/table- primary-replica/write- primary-replica/receipt-",
-        &[Workload(PrimaryReplicaCommands), Sometimes(4, &Workload(Capacity))],
-    ),
-    cached(
-        4,
-        "primary-replica/ primary-replica/table- primary-replica/keys- primary-replica/co \
-         primary-replica/marked- primary-replica/locked- primary-replica/receipt-",
-        &[Workload(CachedBank)],
-    ),
-    cached(
-        5,
-        "primary-replica/",
-        &[Workload(Refills), Workload(Transfers), Sometimes(2, &SmallSteps)],
-    ),
-    cached(4, "leases/", &[Workload(Leases)]),
-    cached(3, "tracking/", &[Workload(Tracking), Workload(PrimaryReplica)]),
-    multi_master("multi-master/ rebalancer/", &[Workload(MultiMaster), TYPED]),
-    multi_master("multi-master/", &[Workload(MultiMaster)]),
-    multi_master("multi-master/", &[Workload(MultiMasterCommands)]),
-    Subject {
-        version_min: 5,
-        ..multi_master("multi-master/", &[Workload(MergingTypes), Sometimes(3, &SmallSteps)])
-    },
+const fn feature(name: &'static str, share: u32, subjects: &'static [Subject]) -> Feature {
+    Feature { name, share, subjects }
+}
+
+#[rustfmt::skip]
+pub(super) const FEATURES: &[Feature] = &[
+    feature("consensus", 4, &[
+        durable(1, CONSENSUS, &[MainClients, TYPED, REDIRECT]),
+        durable(2, "consensus/ paxos/ raft/ consensus/batch- consensus/writes-",
+            &[Workload(Commands), Sometimes(3, &Knob("ranges")), REDIRECT]),
+        durable(3, CONSENSUS, &[Workload(PaxosKeyspaces), TYPED, REDIRECT]),
+        durable(1, "consensus/ paxos/ raft/ storage/", &[Knob("flushes")]),
+    ]),
+    feature("recovery", 4, &[
+        durable(1, "storage/ storage/write-", &[MainClients, TYPED, REDIRECT]),
+        durable(2, "storage/", &[Workload(Commands), Sometimes(3, &Knob("ranges"))]),
+        durable(3, "storage/", &[Workload(PaxosKeyspaces)]),
+        durable(3, "storage/", &[Workload(ManyKeys), ShortLog]),
+    ]),
+    feature("corruption", 2, &[
+        durable(1, "storage/ storage/damaged-", &[MainClients, Corruption, Sometimes(2, &Knob("scrub"))]),
+        durable(3, "storage/", &[Workload(Commands), Corruption, ShortLog]),
+    ]),
+    feature("membership", 2, &[
+        durable(3, "consensus/ storage/", &[Workload(PaxosKeyspaces), SpareNode, Cause(Family::Readmissions)]),
+        cached(3, "primary-replica/", &[Workload(PrimaryReplica), SpareNode, Cause(Family::Readmissions)]),
+        multi_master(3, "multi-master/", &[Workload(MultiMaster), SpareNode, Cause(Family::Readmissions)]),
+    ]),
+    feature("spill", 3, &[
+        durable(1, "storage/ storage/expiring-", &[Knob("timed_keys"), ColdValues, ShortLog]),
+        durable(3, "storage/ transaction/", &[Workload(Commands), Shards, ColdValues, ShortLog]),
+        multi_master(3, "multi-master/", &[Workload(MultiMasterCommands), ColdValues, ShortLog]),
+    ]),
+    feature("disk-tier", 2, &[durable(1, "storage/", &[Knob("cache_disk")])]),
+    feature("eviction", 3, &[
+        durable(5, "eviction/", &[Workload(Eviction)]),
+        cached(3, "primary-replica/", &[Workload(PrimaryReplicaCommands), Workload(Capacity)]),
+    ]),
+    feature("transactions", 3, &[
+        durable(3, "transaction/ chunks/ storage/", &[Workload(Commands), Shards]),
+        durable(3, "transaction/ transaction/intent- transaction/reply-", &[Workload(Bank), Shards]),
+    ]),
+    feature("splits", 2, &[
+        durable(3, "transaction/ split/ split/transaction-", &[Workload(Bank), Workload(Splits)]),
+        durable(3, "split/", &[Workload(PaxosKeyspaces), Workload(Splits), TYPED]),
+        durable(3, "split/", &[Workload(PaxosCommands), Workload(Splits)]),
+    ]),
+    feature("collections", 3, &[
+        durable(3, "chunks/ chunks/sta chunks/large- storage/", &[Workload(Queues), Shards]),
+        durable(5, "consensus/ storage/",
+            &[Workload(Refills), Sometimes(2, &Workload(Commands)), Sometimes(2, &Workload(Orderings))]),
+        durable(5, "consensus/ storage/", &[Workload(Transfers), SmallSteps]),
+        cached(5, "primary-replica/", &[Workload(Refills), Workload(Transfers), Sometimes(2, &SmallSteps)]),
+    ]),
+    feature("messages", 2, &[
+        durable(3, CONSENSUS, &[Workload(PubSub)]),
+        durable(4, "consensus/", &[Workload(RedisPort)]),
+        durable(3, "tracking/ consensus/", &[Workload(Tracking), Shards]),
+        cached(3, "tracking/", &[Workload(Tracking), Workload(PrimaryReplica)]),
+    ]),
+    feature("leases", 1, &[
+        durable(5, "leases/", &[Workload(Leases), Workload(DurableLeases), Shards]),
+        cached(4, "leases/", &[Workload(Leases)]),
+    ]),
+    feature("rebalancer", 2, &[
+        durable(3, "rebalancer/", &[Workload(PaxosKeyspaces), Shards]),
+        cached(3, "rebalancer/", &[Workload(PrimaryReplica)]),
+        multi_master(3, "rebalancer/", &[Workload(MultiMaster)]),
+    ]),
+    feature("primary-replica", 4, &[
+        cached(3, "primary-replica/", &[Workload(PrimaryReplica), TYPED, REDIRECT]),
+        cached(3, "primary-replica/ primary-replica/table- primary-replica/write- primary-replica/receipt-",
+            &[Workload(PrimaryReplicaCommands)]),
+    ]),
+    feature("cache-transactions", 2, &[cached(4, CACHE_TRANSACTIONS, &[Workload(CachedBank)])]),
+    feature("warm-restart", 3, &[
+        cached(LATEST, "primary-replica/", &[Workload(WarmRestart), Workload(PrimaryReplicaCommands),
+            PlannedStops, Sometimes(3, &Knob("cache_disk"))]),
+        cached(LATEST, CACHE_TRANSACTIONS, &[Workload(WarmRestart), Workload(CachedBank), PlannedStops]),
+    ]),
+    feature("multi-master", 3, &[
+        multi_master(3, "multi-master/", &[Workload(MultiMaster), TYPED]),
+        multi_master(3, "multi-master/", &[Workload(MultiMasterCommands)]),
+    ]),
+    feature("merging-types", 3, &[
+        multi_master(5, "multi-master/", &[Workload(MergingTypes), Sometimes(3, &SmallSteps)]),
+    ]),
 ];
 
 const MOVES: &[Need] = &[SpareNode, Cause(Family::Moves)];
@@ -173,13 +223,31 @@ const NEEDS: &[(&str, &[Need])] = &[
     ),
 ];
 
+/// Draws a feature, one of its subjects, and a probe that this reaches.
+pub(super) fn draw(
+    mode: Option<Replication>,
+    random: &Random,
+) -> (&'static Feature, &'static Subject, Probe) {
+    let has_mode = |subject: &&Subject| mode.is_none_or(|mode| mode == subject.mode);
+    let features = FEATURES.iter().filter(|it| it.subjects.iter().any(|it| has_mode(&it)));
+    let feature = random.child("feature").pick_by_name(features, |it| (it.name, it.share));
+
+    let subjects = feature.subjects.iter().filter(has_mode);
+    let subject =
+        random.child("subject").pick_by_name(subjects, |it| (format!("{:?}", it.needs), 1));
+
+    let probe = random.child("probe").pick_by_name(subject.probes(), |it| (it.name(), 1));
+    (feature, subject, probe)
+}
+
 impl Subject {
-    /// Returns the subjects that reach a probe most readily.
-    pub(super) fn reaching(probe: Probe, mode: Option<Replication>) -> Vec<&'static Subject> {
-        let fit = |subject: &Subject| longest_prefix(subject.probes, probe);
-        let all = SUBJECTS.iter().filter(|subject| mode.is_none_or(|mode| mode == subject.mode));
-        let best = all.clone().filter_map(fit).max();
-        all.filter(|subject| best.is_some() && fit(subject) == best).collect()
+    /// Returns the probes that no other subject reaches more readily.
+    fn probes(&self) -> impl Iterator<Item = Probe> {
+        Probe::ALL.iter().copied().filter(|probe| {
+            let fit = |subject: &Subject| longest_prefix(subject.probes, *probe);
+            let mut all = FEATURES.iter().flat_map(|feature| feature.subjects);
+            fit(self).is_some() && all.all(|other| fit(other) <= fit(self))
+        })
     }
 
     pub(super) fn is_durable(&self) -> bool {
@@ -195,10 +263,10 @@ impl Subject {
     }
 
     /// Draws the parts of a plan in which this subject reaches a probe.
-    pub(super) fn needs(&self, probe: Probe, random: &mut Random) -> Vec<Need> {
+    pub(super) fn needs(&self, probe: Probe, random: &Random) -> Vec<Need> {
         let rows = NEEDS.iter().filter(|(prefixes, _)| longest_prefix(prefixes, probe).is_some());
         let draw = |need: &Need| match *need {
-            Sometimes(one_in, need) => (random.below(one_in) == 0).then_some(*need),
+            Sometimes(one_in, need) => (need.stream(random).below(one_in) == 0).then_some(*need),
             need => Some(need),
         };
         self.needs.iter().chain(rows.flat_map(|(_, needs)| *needs)).filter_map(draw).collect()
@@ -214,7 +282,13 @@ impl Need {
         if let Cause(family) = self { Some(*family) } else { None }
     }
 
-    pub(super) fn apply(self, plan: &mut Plan, random: &mut Random) {
+    /// Returns the stream for the draws that concern this part.
+    pub(super) fn stream(self, random: &Random) -> Random {
+        random.child(&format!("{self:?}"))
+    }
+
+    pub(super) fn apply(self, plan: &mut Plan, random: &Random) {
+        let mut random = self.stream(&random.child("values"));
         let knobs = &mut plan.knobs;
         match self {
             Workload(workload) => {
@@ -238,6 +312,7 @@ impl Need {
             Knob("timed_keys") => knobs.timed_keys = 3,
             Knob("flushes") => knobs.flushes = true,
             Knob("cache_disk") => knobs.cache_disk = true,
+            Knob("scrub") => knobs.scrub_interval = Duration::from_millis(500),
             Knob(name) => unreachable!("no subject has the knob {name}"),
             Shards => knobs.shard_count = *random.pick(&[2, 3, 4]),
             ShortLog => {
@@ -252,8 +327,22 @@ impl Need {
                 knobs.memory_bytes = 64 << 10;
                 knobs.enable_everywhere("node/shelve-all");
             }
+            Corruption => {
+                let mut at = Duration::from_millis(random.between(1_500, 4_500));
+                for &rot in Rot::ALL {
+                    let sectors = random.below(20) as u32;
+                    let fault = Fault::Rot { node: plan.victim, rot, sectors };
+                    plan.faults.push(Planned { at, fault });
+                }
+
+                at += Duration::from_millis(random.below(300));
+                let down = Duration::from_millis(random.between(10, 500));
+                let fault =
+                    Fault::Kill { node: plan.victim, death: KillMode::Process, down, again: None };
+                plan.faults.push(Planned { at, fault });
+            }
             SmallSteps => knobs.enable_everywhere("node/key-by-key"),
-            SpareNode | Cause(_) | Paxos | Sometimes(..) => (),
+            SpareNode | Cause(_) | Paxos | PlannedStops | Sometimes(..) => (),
         }
     }
 }

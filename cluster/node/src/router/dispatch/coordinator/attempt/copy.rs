@@ -71,7 +71,8 @@ impl OptimisticAttempt<'_> {
         pending: &mut Vec<Link>,
     ) -> Result<Vec<(u64, Bytes)>, Failure> {
         let id = id_of(root).ok_or_else(damaged)?;
-        let wanted = pending.split_off(pending.len().saturating_sub(batch_limit(STEP_COUNT_MAX)));
+        let wanted = pending
+            .split_off(pending.len().saturating_sub(batch_limit(STEP_COUNT_MAX, "copy-step")));
         let keys = wanted.iter().map(|link| hidden_keys::chunk(from, id, link.number).into());
         let read = Read {
             keys: keys.collect(),

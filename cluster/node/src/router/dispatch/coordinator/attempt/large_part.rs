@@ -15,7 +15,7 @@ use prost::Message as _;
 
 use super::{Failure, OptimisticAttempt};
 use crate::context::Feature;
-use crate::diagnostics::buggify::{BuggifyPoint, buggify};
+use crate::diagnostics::buggify::{BuggifyPoint, buggify_at};
 use crate::encoding::transaction::KeyWrite;
 use crate::evaluation::View;
 use crate::evaluation::hidden_keys::is_hidden;
@@ -80,7 +80,7 @@ impl OptimisticAttempt<'_> {
     }
 
     fn splits_every_key(&self) -> bool {
-        self.id.is_multiple_of(4) && buggify(BuggifyPoint::KeyByKey)
+        self.id.is_multiple_of(4) && buggify_at(BuggifyPoint::KeyByKey, "large-part")
     }
 }
 
