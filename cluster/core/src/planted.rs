@@ -83,6 +83,10 @@ planted_bugs! {
     RunOvertakes => "node/run-overtakes",
     /// The commands of a run are repeated after an unknown outcome.
     RunRepeated => "node/run-repeated",
+    /// After a disconnect, a command of a run starts although the one before it was only given up.
+    AbandonedRunContinues => "node/abandoned-run-continues",
+    /// A write whose keyspace is dropped is refused, although an earlier attempt may have taken effect.
+    DropHidesDoubt => "node/drop-hides-doubt",
     /// A primary answers a read at once, although it shows a write that a replica lacks.
     ReadNotHeld => "node/read-not-held",
     /// Nothing looks for spilled keys that have expired.

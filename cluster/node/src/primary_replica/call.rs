@@ -7,6 +7,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use evenkeel_core::placement::catalog::ShardId;
+use evenkeel_core::planted::PlantedBug;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
@@ -26,7 +27,7 @@ use crate::config::ClusterMode;
 use crate::context::{Deadline, Outlook, Timeouts, now};
 use crate::pipeline::{Permit, PipelineOrder};
 use crate::router::retry::{self, Next, ShardCall};
-use crate::router::split::stopping_error;
+use crate::router::split::{keyspace_dropped, stopping_error};
 
 /// Pause between two attempts. In its first `RECENT_US`, a large request pauses longer, so that it
 /// does not crowd out small and older ones.
@@ -191,7 +192,9 @@ impl ShardCall for PrimaryCall {
             return Some(Next::Reply(unanswered(self.doubt.is_some())));
         }
         let Some(keyspace) = host.keyspace(shard.keyspace) else {
-            return Some(Next::Reply(dropped()));
+            let is_in_doubt = self.doubt.is_some() && !PlantedBug::DropHidesDoubt.is_planted();
+            let reply = if is_in_doubt { keyspace_dropped(true) } else { dropped() };
+            return Some(Next::Reply(reply));
         };
         let map_epoch = host.map_epoch.get();
         let origin = self.local_origin();

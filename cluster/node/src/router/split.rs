@@ -85,3 +85,9 @@ pub(crate) fn merge_parts(
 pub(crate) fn stopping_error() -> Reply {
     ErrorKind::Stopping.reply("")
 }
+
+/// Returns the error for a request whose keyspace was dropped while it ran.
+pub(crate) fn keyspace_dropped(may_be_applied: bool) -> Reply {
+    let kind = if may_be_applied { ErrorKind::Incomplete } else { ErrorKind::FailedPrecondition };
+    kind.reply("the keyspace was dropped")
+}

@@ -9,6 +9,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::rc::Rc;
 
 use evenkeel_core::placement::slots;
@@ -251,8 +252,7 @@ impl Node {
                 Request::Statements(all) => self.start_transaction(keyspace, all, &[], &order),
             };
             async move {
-                let reply = runtime::either(execution.reply(), sender.closed()).await;
-                if let runtime::Either::Left(reply) = reply {
+                if let Some(reply) = reply_while_connected(execution, &mut sender).await {
                     let _disconnected = sender.send(reply);
                 }
             }
@@ -337,6 +337,23 @@ impl Size {
             && self.script_count <= SCRIPT_COUNT_MAX
             && self.argument_bytes <= ARGUMENT_BYTES_MAX
             && self.reply_bytes <= REPLY_SIZE_MAX
+    }
+}
+
+/// Gives a command up once its client is gone. That is checked first: a write that is given up passes its permit on
+/// while it may still take effect, so the next one must not start.
+async fn reply_while_connected(
+    execution: Execution,
+    sender: &mut oneshot::Sender<Reply>,
+) -> Option<Reply> {
+    let mut reply = pin!(execution.reply());
+    let first = runtime::either(sender.closed(), reply.as_mut()).await;
+    match first {
+        runtime::Either::Left(()) if PlantedBug::AbandonedRunContinues.is_planted() => {
+            reply.now_or_never()
+        }
+        runtime::Either::Left(()) => None,
+        runtime::Either::Right(reply) => Some(reply),
     }
 }
 

@@ -31,6 +31,7 @@ use crate::router::group_client::GroupClient;
 use crate::router::group_client::client_session::OpeningGuard;
 use crate::router::local::read_validation::ReadVersions;
 use crate::router::retry::{self, Next, ShardCall};
+use crate::router::split::keyspace_dropped;
 use crate::state_machine::Outcome;
 use crate::task::step::conflict;
 use crate::task::{Request, Task, Unserved, is_capacity_error, value_lost};
@@ -602,9 +603,3 @@ pub(crate) fn timed_out(may_be_applied: bool) -> Reply {
 
 #[cfg(test)]
 mod tests;
-
-/// Returns the error for a request whose keyspace was dropped while it ran.
-fn keyspace_dropped(may_be_applied: bool) -> Reply {
-    let kind = if may_be_applied { ErrorKind::Incomplete } else { ErrorKind::FailedPrecondition };
-    kind.reply("the keyspace was dropped")
-}
