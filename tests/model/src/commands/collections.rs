@@ -26,11 +26,15 @@ pub(super) fn load<T: Contents>(it: &mut Evaluation<'_>, key: &[u8]) -> Result<T
 
 /// Writes a collection that `load` returned, unless it is unchanged. The key keeps its expiry time.
 pub(super) fn update<T: Contents>(it: &mut Evaluation<'_>, key: &[u8], new: T) {
-    if new == T::default() {
-        return it.remove(key);
-    }
-    let (old, value) = (it.state.keys.get(key), new.into());
-    if old.is_none_or(|old| old.value != value) {
+    let is_empty = new == T::default();
+    let old = it.state.keys.get(key);
+    let value = new.into();
+
+    if old.is_some_and(|old| old.value == value) {
+        // Even a hash whose fields have all expired stays, until its leader frees them.
+    } else if is_empty {
+        it.remove(key);
+    } else {
         it.put(key, Entry { value, deadline: old.and_then(|old| old.deadline) });
     }
 }

@@ -187,3 +187,13 @@ fn only_a_range_removal_lets_a_purge_abort_a_transaction() {
     assert!(may_abort_after("1 2 3 ZREMRANGEBYRANK z 0 0 -> 1"));
     assert!(!may_abort_after("1 2 3 ZREM z a -> 1"));
 }
+
+#[test]
+fn a_write_that_changes_nothing_need_not_free_a_hash_whose_fields_have_expired() {
+    let exists = |read| {
+        let write = "1 0 1 HSET k f v -> 1; HPEXPIRE k 5 FIELDS 1 f -> [1]";
+        is_linearizable(&[write, "1 20 21 HPERSIST k FIELDS 1 f -> [-2]", read])
+    };
+    assert!(exists("1 22 23 EXISTS k -> 1") && exists("1 22 23 EXISTS k -> 0"));
+    assert!(!exists("1 22 23 HLEN k -> 1"));
+}
