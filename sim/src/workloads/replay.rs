@@ -15,6 +15,8 @@ use crate::simulation::World;
 
 /// Pause between two connection attempts.
 const PAUSE: Duration = Duration::from_millis(20);
+/// How long after the faults a client keeps its connection if the log does not record that it stopped.
+const LINGER: Duration = Duration::from_secs(60);
 
 /// Replays the entries selected by `is_own`. `ask` returns the session unless it has ended. Returns
 /// only if the log records that the client stopped.
@@ -51,7 +53,10 @@ pub(crate) async fn replay<Session>(
             world.command_log.borrow_mut().set_step(None);
         }
     }
-    // The recorded client was still running when the run failed.
+
+    // The recorded client was still running when the run failed. Its connection must not count as a leak.
+    sleep_until((world.plan.duration + LINGER).as_nanos() as u64).await;
+    drop(session);
     std::future::pending::<()>().await;
 }
 

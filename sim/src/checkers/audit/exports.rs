@@ -7,11 +7,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel_core::placement::catalog::{KeyspaceId, Mode};
+use evenkeel_engine::EngineError;
 use evenkeel_node::export::Export;
 use evenkeel_wire::backup;
 use evenkeel_wire::reply::Reply;
 
 use super::inventory::{Inventory, Item, keyspaces, may_evict};
+use crate::environment::disk::Drive;
+use crate::environment::disk::image::Rot;
 use crate::environment::fault::NodeIndex;
 use crate::environment::hosts;
 use crate::random::Random;
@@ -25,10 +28,15 @@ const TIMEOUT: Duration = Duration::from_secs(600);
 const STRING: u8 = 0;
 /// The flag in the type of a chunk.
 const TYPE_HIDDEN: u8 = 0x80;
+/// Up to 2 to this power of sectors are corrupted in a second copy.
+const ROT_COUNT_BITS: u64 = 8;
 
-/// The exported copies of each key, by the number of its keyspace.
+/// The keys of one export, by the number of their keyspace.
+type Keys = BTreeMap<(u8, Vec<u8>), ExportedKey>;
+/// The copies of each key in all exports.
 type Exported = BTreeMap<(u8, Vec<u8>), Vec<ExportedKey>>;
 
+#[derive(PartialEq, Eq)]
 struct ExportedKey {
     node: NodeIndex,
     value_type: u8,
@@ -48,12 +56,14 @@ pub(super) async fn check(simulation: &World, inventory: &Arc<Inventory>) {
             let world = &*world();
             let mut exported = Exported::new();
             for node in 0..world.hosts.len() {
-                if let Err(claim) = export(world, node, &mut exported).await {
-                    world.fail_node(
-                        ORACLE,
-                        format!("the export of {} {claim}", host_name(node)),
-                        node,
-                    );
+                match export_twice(world, node).await {
+                    Ok(keys) => keys
+                        .into_iter()
+                        .for_each(|(id, it)| exported.entry(id).or_default().push(it)),
+                    Err(claim) => {
+                        let claim = format!("the export of {} {claim}", host_name(node));
+                        world.fail_node(ORACLE, claim, node);
+                    }
                 }
             }
             compare(world, &inventory, &exported);
@@ -65,11 +75,44 @@ pub(super) async fn check(simulation: &World, inventory: &Arc<Inventory>) {
     }
 }
 
-async fn export(world: &World, node: NodeIndex, exported: &mut Exported) -> Result<(), String> {
-    let copy = world.disks_in(node).drive.flushed_copy(&Random::new(world.plan.seed, ORACLE));
+/// Returns the keys of an intact copy. With corruption, an export must have the same keys or report a loss.
+async fn export_twice(world: &World, node: NodeIndex) -> Result<Keys, String> {
+    let mut random = Random::new(world.plan.seed, &format!("{ORACLE} {node}"));
+    let drive = &world.disks_in(node).drive;
+    let intact = export(world, node, &drive.flushed_copy(&random)).await;
+    let (keys, loss) = intact.map_err(|error| format!("does not open: {error}"))?;
+    if let Some(loss) = loss {
+        return Err(format!("reports a loss on an intact disk: {loss}"));
+    }
+
+    let corrupt = drive.flushed_copy(&random);
+    for _ in 0..1 << random.below(ROT_COUNT_BITS) {
+        corrupt.rot(*random.pick(Rot::ALL));
+    }
+    if let Ok((other_keys, None)) = export(world, node, &corrupt).await
+        && let Some(id) =
+            keys.keys().chain(other_keys.keys()).find(|id| keys.get(id) != other_keys.get(id))
+    {
+        let (number, key) = (id.0, id.1.escape_ascii());
+        return Err(format!(
+            "has a different `{key}` in keyspace {number} after corruption, and reports no loss"
+        ));
+    }
+    Ok(keys)
+}
+
+/// Returns the keys of the shards that the node has, and the first loss that the export reports.
+async fn export(
+    world: &World,
+    node: NodeIndex,
+    drive: &Drive,
+) -> Result<(Keys, Option<String>), EngineError> {
     let encryption = world.plan.knobs.encrypt.then(|| hosts::encryption(world, node));
-    let export = Export::open(Box::new(copy.open()), encryption).await;
-    let mut export = export.map_err(|error| format!("does not open: {error}"))?;
+    let mut export = Export::open(Box::new(drive.open()), encryption).await?;
+    let log = export.report();
+    let has_damage = !log.damaged.is_empty() || log.skipped_record.is_some();
+    let mut loss = has_damage.then(|| format!("{log:?}"));
+    let mut exported = Keys::new();
 
     let mut all = vec![(0, KeyspaceId(0), Mode::Paxos, export.report().shard_count)];
     for entry in export.keyspaces().iter().filter(|entry| entry.mode.is_durable()) {
@@ -83,7 +126,9 @@ async fn export(world: &World, node: NodeIndex, exported: &mut Exported) -> Resu
             let collect = |part: &[u8]| {
                 let (_, entries) = backup::part(part).expect("an export builds valid parts");
                 for (entry, value_type) in entries.typed().filter(|it| it.1 & TYPE_HIDDEN == 0) {
-                    let value = entry.value.to_vec();
+                    // Each export draws another seed for a collection of a multi-master keyspace.
+                    let value =
+                        if value_type == STRING { entry.value.to_vec() } else { Vec::new() };
                     let expires_at_ms = entry.expires_at_ms;
                     keys.push((
                         entry.key.to_vec(),
@@ -99,17 +144,12 @@ async fn export(world: &World, node: NodeIndex, exported: &mut Exported) -> Resu
             if mode.uses_consensus() && !is_voter {
                 continue;
             } else if report.is_incomplete || report.unreadable_count != 0 {
-                return Err(format!(
-                    "lacks a part of shard {shard} of keyspace {number}: {report:?}"
-                ));
+                loss.get_or_insert(format!("shard {shard} of keyspace {number} has {report:?}"));
             }
-
-            for (key, copy) in keys {
-                exported.entry((number, key)).or_default().push(copy);
-            }
+            exported.extend(keys.into_iter().map(|(key, copy)| ((number, key), copy)));
         }
     }
-    Ok(())
+    Ok((exported, loss))
 }
 
 fn compare(world: &World, inventory: &Inventory, exported: &Exported) {
