@@ -49,7 +49,12 @@ impl Members {
             return None;
         }
         let has_restored = self.has_restored(old);
-        if has_restored && !status.lacks_copies {
+        // The successor has the only copy for a while, which is safer on a node that has not just failed.
+        let has_running_replica = old.in_sync.voters.iter().any(|node| {
+            let status = self.status(*node);
+            status.is_available && !status.lacks_copies && !status.has_saved_copies
+        });
+        if has_restored && !status.lacks_copies && !has_running_replica {
             return status.is_available.then(|| self.appoint(old.node, old));
         }
         if VERSION_ONE_FAILURE <= self.version && self.awaits_copy(old, has_restarted) {
@@ -161,5 +166,34 @@ impl Members {
         let count = self.by_name.len();
         let turn = (usize::from(id.keyspace.0) + usize::from(id.shard)) % count;
         self.by_name.iter().copied().cycle().skip(turn).take(count)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::placement::catalog::KeyspaceId;
+
+    #[test]
+    fn a_restored_primary_succeeds_itself_only_if_its_replica_has_restarted_too() {
+        let [primary, replica] = [ReplicaId(1), ReplicaId(2)];
+        let in_sync = Configuration { voters: [replica].into() };
+        let old = Primary { node: primary, run_id: 1, epoch: 5, inherited_epoch: 0, in_sync };
+        let running = Status { run_id: 2, map_epoch: 5, is_available: true, ..Status::default() };
+        let restored = Status { has_saved_copies: true, ..running };
+
+        let successor = |status_of_replica| {
+            let members = Members {
+                map_epoch: 5,
+                version: VERSION_ONE_FAILURE,
+                by_name: [primary, replica].into(),
+                statuses: [(primary, restored), (replica, status_of_replica)].into(),
+            };
+            let replicas = Configuration { voters: [primary, replica].into() };
+            let id = ShardId { keyspace: KeyspaceId(2), shard: 0 };
+            members.failover(id, &replicas, &old).map(|new| (new.node, new.inherited_epoch))
+        };
+        assert_eq!(successor(running), Some((replica, 5)));
+        assert_eq!(successor(restored), Some((primary, 5)));
     }
 }

@@ -158,8 +158,9 @@ pub(super) fn check_unlocked<'k>(
     locked.map_or(Ok(()), |key| Err(NotExecuted::Locked(key)))
 }
 
-/// Returns the keys that a read over all keys must wait for: one of each transaction that may have committed
-/// without this shard. A client may have seen its writes in another shard. Later transactions are not awaited.
+/// Returns the keys that a read over all keys must wait for: one of each prepared transaction that writes
+/// to this shard. In another shard, a client may have seen its writes or changed what it has read. Later
+/// transactions are not awaited.
 #[inline]
 pub(super) fn keys_of_unlisted_writes(
     keyspace: &Keyspace,
@@ -172,6 +173,7 @@ pub(super) fn keys_of_unlisted_writes(
         return Vec::new();
     }
     let mut keys = Vec::from_iter(keyspace.intents().first_keys(shard.shard));
+    keys.extend(keyspace.participations().first_keys(shard.shard));
     keys.retain(|key| {
         keyspace.locks().holder(*key).is_some() && !PlantedBug::ListingPassesPrepared.is_planted()
     });

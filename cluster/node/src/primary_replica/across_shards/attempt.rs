@@ -170,12 +170,20 @@ impl<'a, 'c> LockingAttempt<'a, 'c> {
                 staged_count,
             ))
         });
-        let prepare =
-            try_join_all(stage).await?.into_iter().map(|(route, writes, staged_count)| {
+        let staged = try_join_all(stage).await?;
+
+        // A participant without writes releases its locks, so by then listings must wait for the others.
+        let has_writes = |node| pieces.written().any(|place| place.1 == node);
+        let (writing, reading): (Vec<_>, Vec<_>) =
+            staged.into_iter().partition(|(route, ..)| has_writes(route.primary.node));
+        for participants in [writing, reading] {
+            let prepare = participants.into_iter().map(|(route, writes, staged_count)| {
                 self.call_after(route, Action::Prepare(writes), staged_count)
             });
-        try_join_all(prepare).await?;
-        self.running.retain(|node| pieces.written().any(|place| place.1 == node));
+            try_join_all(prepare).await?;
+        }
+        self.running.retain(has_writes);
+
         let shards = pieces.written().map(|(shard, _)| shard);
         Ok(match deciding {
             Some(decider) => Prepared::WithDecider(Written {

@@ -106,6 +106,13 @@ impl Participations {
         })
     }
 
+    /// Returns one locked key of each prepared transaction that has not yet written to a shard.
+    pub(crate) fn first_keys(&self, shard: u16) -> impl Iterator<Item = KeyId> {
+        let prepared = self.all.values().filter(|it| it.state == State::Prepared);
+        let writing = prepared.filter(move |it| it.parts.contains_key(&shard));
+        writing.filter_map(|it| it.keys.first().copied())
+    }
+
     /// Removes and returns a transaction that this shard may commit.
     pub(super) fn take_decider(&mut self, id: TransactionId, shard: u16) -> Option<Participation> {
         let own = self.all.get(&id)?;
