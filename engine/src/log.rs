@@ -84,6 +84,20 @@ struct WriteStream {
     durable: u64,
     /// The segment and the offset up to which a commit has written zeros after its chunk.
     padded_until: (u32, u64),
+    /// The number of small commits since the last large one.
+    small_commit_count: u32,
+}
+
+impl WriteStream {
+    fn new(write_buffer: WriteBuffer, durable: u64) -> WriteStream {
+        WriteStream {
+            write_buffer,
+            group: None,
+            durable,
+            padded_until: (0, 0),
+            small_commit_count: 0,
+        }
+    }
 }
 
 /// A group of chunks that is being written and flushed.
@@ -214,8 +228,8 @@ impl Engine {
             superblock,
             segments,
             keyring,
-            log: WriteStream { write_buffer, group: None, durable, padded_until: (0, 0) },
-            cold: WriteStream { write_buffer: cold, group: None, durable: 0, padded_until: (0, 0) },
+            log: WriteStream::new(write_buffer, durable),
+            cold: WriteStream::new(cold, 0),
             groups: 0,
             reads: Reads::default(),
             scans: Scans::default(),

@@ -35,8 +35,8 @@ use crate::commands::registry::Registry;
 use crate::commands::scripts;
 use crate::limits::Limits;
 use crate::limits::{
-    PREFETCH_COUNT_MAX, READ_SIZE_MAX, READ_SIZE_MIN, RETAINED_BUFFER_SIZE, TIME_SLICE_US,
-    WRITE_SIZE_MAX,
+    DRAINING_READ_SIZE_MAX, PREFETCH_ALONE_COUNT_MIN, PREFETCH_COUNT_MAX, READ_SIZE_MAX,
+    READ_SIZE_MIN, RETAINED_BUFFER_SIZE, TIME_SLICE_US, WRITE_SIZE_MAX,
 };
 use crate::metrics::gauges::{Blocked, Contribution};
 use crate::prefetch::prefetch_pipeline;
@@ -100,6 +100,8 @@ struct ReadState {
     stopwatch: Stopwatch,
     /// Number of commands started in the current batch.
     started: usize,
+    /// The previous batch had enough commands to prefetch alone, so the next one is likely to.
+    had_long_batch: bool,
     /// The next command has waited for its memory.
     is_admitted: bool,
     /// The parser's limits for the next command, if `receive_payload` has read it.
@@ -313,10 +315,16 @@ impl<S: Service> Connection<S> {
             self.client.input_stalled_us.set(0);
             let Ok(count @ 1..) = read else { return };
             self.count_input(count);
+
+            // After a full read more is waiting, and a yield would let the first part commit alone.
             if count == spare_capacity {
-                read_size = READ_SIZE_MAX.min(read_size * 2);
+                read_size = DRAINING_READ_SIZE_MAX.min(read_size * 4);
+            } else {
+                read_size = READ_SIZE_MAX.min(read_size);
+                if !input.had_long_batch {
+                    self.join_prefetch_batch(&input).await;
+                }
             }
-            self.join_prefetch_batch(&input).await;
         }
     }
 
@@ -480,6 +488,7 @@ impl<S: Service> Connection<S> {
             input.started -= 1;
             self.replies.borrow_mut().pause_batch();
         } else {
+            input.had_long_batch = PREFETCH_ALONE_COUNT_MIN < input.started;
             input.started = 0;
             self.replies.borrow_mut().end_batch();
         }

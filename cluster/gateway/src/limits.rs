@@ -11,8 +11,11 @@ use evenkeel_wire::{limits, resp};
 /// Initial read size of a connection, in bytes. It keeps ten thousand idle clients cheap and still
 /// holds a batch of sixteen small commands.
 pub(crate) const READ_SIZE_MIN: usize = 4 * 1024;
-/// Size up to which the read size doubles while reads fill the buffer, in bytes.
+/// Maximum read size of a connection that waits for input, in bytes.
 pub(crate) const READ_SIZE_MAX: usize = 16 * 1024;
+/// Size up to which the read size grows while reads fill the buffer, in bytes. The writes of a long
+/// pipeline then share one commit.
+pub(crate) const DRAINING_READ_SIZE_MAX: usize = 256 * 1024;
 /// Maximum read size while a larger command is being received, in bytes.
 pub(crate) const LARGE_READ_SIZE_MAX: usize = 1024 * 1024;
 /// Buffers larger than this many bytes are freed once they are empty. Buffers up to this size do

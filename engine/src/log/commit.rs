@@ -9,6 +9,8 @@ use crate::record::Sequence;
 /// A commit of up to this many bytes in a new segment may be padded. For a larger one, the file system's work is small
 /// next to that of writing its blocks twice.
 const PADDED_COMMIT_SIZE_MAX: usize = 16 * 1024;
+/// Padding begins after this many small commits in a row. A large commit would overwrite the zeros at once.
+const SMALL_COMMIT_COUNT_MIN: u32 = 4;
 /// The size of a commit with its padding, in bytes.
 const PADDED_SIZE: u64 = 256 * 1024;
 
@@ -71,10 +73,14 @@ impl Engine {
     /// Extends a small commit with zeros, so that the following ones need no change to the file system's metadata.
     /// Those blocks read as zeros anyway, and no other write to the segment is in flight.
     fn pad(&mut self, chunk: Buffer, (segment, offset): (u32, u64), end_max: u64) -> Buffer {
+        let is_small = chunk.len() <= PADDED_COMMIT_SIZE_MAX;
+        let small_count = if is_small { self.log.small_commit_count.saturating_add(1) } else { 0 };
+        self.log.small_commit_count = small_count;
+
         let chunk_end = offset + chunk.len() as u64;
         let end = (offset + PADDED_SIZE).min(self.segments.size(segment)).min(end_max);
         let end = end - end % BLOCK_SIZE as u64;
-        if PADDED_COMMIT_SIZE_MAX < chunk.len()
+        if small_count <= SMALL_COMMIT_COUNT_MIN
             || (segment, chunk_end) <= self.log.padded_until
             || end <= chunk_end
             || !self.disk_io.disk.has_slow_first_writes()

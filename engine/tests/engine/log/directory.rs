@@ -168,27 +168,29 @@ impl Disk for Recording {
 }
 
 #[test]
-fn only_small_commits_are_padded() {
+fn only_a_series_of_small_commits_is_padded() {
     let (dir, recorded) = (TempDir::new("padding"), Rc::new(RefCell::default()));
     let disk = Box::new(Recording(open_disk(&dir.0).unwrap(), Rc::clone(&recorded)));
     let options = Options { compress: false, ..options() };
     block_on(async {
         let mut engine = Engine::create(disk, options, identity()).await.unwrap();
         recorded.take();
-        for position in 0..80 {
-            let payload = vec![7; if position < 70 { 100 } else { 60_000 }];
+        for position in 0..90 {
+            let is_small = position < 70 || position % 2 == 1;
+            let payload = vec![7; if is_small { 100 } else { 60_000 }];
             let (sequence, _) = engine.append(&record(position, &payload)).unwrap();
             while engine.durable() < sequence {
                 next(&mut engine).await;
             }
         }
         let blocks = Vec::from_iter(recorded.take().iter().map(|size| size / BLOCK_SIZE));
-        assert_eq!(blocks, [&[64][..], &[1; 63], &[64], &[1; 5], &[15; 10]].concat());
+        let alternating = [15, 1].repeat(10);
+        assert_eq!(blocks, [&[1; 4][..], &[64], &[1; 63], &[64], &[1], &alternating].concat());
         engine.close().await.unwrap();
     });
     let mut replayed = Replayed::default();
     block_on(Engine::open(open_disk(&dir.0).unwrap(), self::options(), &mut replayed)).unwrap();
-    assert_eq!(replayed.0.len(), 80);
+    assert_eq!(replayed.0.len(), 90);
 }
 
 /// Submits all operations at once, every third as background I/O.
