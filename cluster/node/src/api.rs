@@ -28,7 +28,7 @@ pub use crate::diagnostics::status::{
     KeySpillStatus, KeyspaceStatus, MemoryUsage, NodeMetrics, NodeStatus, PeerSummary, ScrubStatus,
     SummarySource, WarmStart,
 };
-pub use crate::pipeline::PipelineOrder;
+pub use crate::request::pipeline::PipelineOrder;
 #[doc(hidden)]
 pub use evenkeel_core::placement::catalog::VERSION_BULK_WORK;
 pub use evenkeel_core::placement::domains::Colocation;

@@ -8,7 +8,7 @@ use crate::diagnostics::observe::Fact;
 pub(crate) mod api {
     #[doc(hidden)]
     #[deprecated(note = "renamed to `PipelineOrder`")]
-    pub type Order = crate::pipeline::PipelineOrder;
+    pub type Order = crate::request::pipeline::PipelineOrder;
 
     #[doc(hidden)]
     #[deprecated(note = "renamed to `KeySpillStatus`")]

@@ -14,11 +14,12 @@
 //! | `primary_replica` | primary-replica keyspaces: routing, replication, refills, `FLUSHALL` on all nodes |
 //! | `multi_master` | multi-master keyspaces: quorum reads and writes, hints, anti-entropy, moves |
 //! | `eviction` | chooses the keys that a full Paxos or Raft keyspace deletes |
-//! | `router` | dispatch by shard, retries, forwarded requests |
+//! | `router` | gets the requests of Paxos and Raft keyspaces to their leaders |
 //! | `maintenance` | checkpoints, compaction, scrubbing |
 //! | `snapshot` | follower catch-up, sending and receiving snapshots, backups |
 //! | `replication` | consensus groups: driver, leader, follower reads, expiry |
 //! | `cache` | stores of the in-memory keyspaces, and the disk tier of `cache` |
+//! | `request` | pipeline order, slices, splitting, retries, and coordination across shards |
 //! | `pubsub` | subscriptions of all nodes; passes on publications and changes of keys |
 //! | `placement` | the placement map and the known members |
 //! | `gossip` | which members are alive, suspect or dead |
@@ -30,7 +31,7 @@
 //! | `command` | rows and handlers of the data commands, transactions, scripts; no I/O |
 //! | `types` | how strings and collections are stored |
 //! | `evaluation` | the view, the read set and the writes of one command |
-//! | `pipeline`, `encoding` | pipeline order, entry formats |
+//! | `encoding` | entry formats |
 //! | `long_work` | makes long requests take turns |
 //! | `protocol_events`, `diagnostics` | counters and the simulator's hooks |
 //!
@@ -58,7 +59,6 @@ mod long_work;
 mod maintenance;
 mod memory_pool;
 mod multi_master;
-mod pipeline;
 mod placement;
 mod primary_replica;
 #[doc(hidden)]
@@ -67,6 +67,7 @@ pub mod pubsub;
 mod rebalancer;
 mod recovery;
 mod replication;
+mod request;
 mod router;
 mod server;
 mod snapshot;

@@ -26,7 +26,7 @@ use self::dirty::DirtyKeys;
 use self::fetched::Changes;
 use crate::context::NodeContext;
 use crate::diagnostics::bugs::{Bug, planted};
-use crate::pipeline::PipelineOrder;
+use crate::request::pipeline::PipelineOrder;
 use crate::types::collection::pack;
 
 pub(super) mod access;

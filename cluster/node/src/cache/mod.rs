@@ -32,8 +32,8 @@ use crate::evaluation::events::Event;
 use crate::evaluation::{Chunking, REPLY_SIZE_MAX, hidden_keys};
 use crate::leases::Leases;
 use crate::long_work;
-use crate::pipeline::{Entry, Kind, PipelineOrder, Slots};
 use crate::pubsub::ChangeFeed;
+use crate::request::pipeline::{Entry, Kind, PipelineOrder, Slots};
 
 use self::table_writes::TableWrites;
 pub(crate) use self::table_writes::{TableListener, edit_table};

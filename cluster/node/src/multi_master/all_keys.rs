@@ -29,8 +29,8 @@ use crate::command::scan::{self, Filter};
 use crate::command::{AllKeys, OwnedInvocation};
 use crate::diagnostics::buggify::batch_limit;
 use crate::evaluation::View;
-use crate::pipeline::PipelineOrder;
-use crate::router::all_keys::{self, ShardReader};
+use crate::request::all_keys::{self, ShardReader};
+use crate::request::pipeline::PipelineOrder;
 
 /// The position after the last key.
 const END: u64 = (SLOT_COUNT as u64) << HASH_BITS;

@@ -33,7 +33,7 @@ use crate::command::properties::{CHANGES_TTL, CONDITIONAL, DELETES, MULTI_MASTER
 use crate::command::{Invocation, OwnedInvocation};
 use crate::context::{PLACEMENT_GROUP, TtlSettings};
 use crate::evaluation::{Done, REPLY_SIZE_MAX, Seen, Update, View};
-use crate::pipeline::{Caller, Entry, Kind, PipelineOrder};
+use crate::request::pipeline::{Caller, Entry, Kind, PipelineOrder};
 use crate::types::detached::DetachedValue;
 
 /// Number of keys of one command that are read or written at one time.

@@ -18,7 +18,7 @@ use crate::api::Execution;
 use crate::command::properties::{DELETES, MULTI_MASTER, OVERWRITES};
 use crate::command::{Invocation, Statement};
 use crate::evaluation::{Done, REPLY_SIZE_MAX, Seen, View, reply_too_large, value_size};
-use crate::pipeline::{Kind, PipelineOrder, Slots};
+use crate::request::pipeline::{Kind, PipelineOrder, Slots};
 use crate::state_machine::is_expired;
 use crate::task::step::conflict;
 

@@ -19,7 +19,7 @@ use super::replacement::{Replaced, Replacement};
 use super::{MultiMaster, Result, stable_hash, string_siblings};
 use crate::api::{Execution, VersionedCommand, VersionedExpiry};
 use crate::evaluation::{WRONG_TYPE, with_jitter};
-use crate::pipeline::{Kind, PipelineOrder, Slots};
+use crate::request::pipeline::{Kind, PipelineOrder, Slots};
 
 /// The context of a client that has read nothing.
 const EMPTY_CONTEXT: &[u8] = b"-";

@@ -18,8 +18,8 @@ use crate::command::scan::Place;
 use crate::command::scatter::Plan;
 use crate::command::{AllKeys, OwnedInvocation};
 use crate::context::now;
-use crate::pipeline::{Caller, Kind, PipelineOrder, Slots};
-use crate::router::all_keys::{self, ShardReader};
+use crate::request::all_keys::{self, ShardReader};
+use crate::request::pipeline::{Caller, Kind, PipelineOrder, Slots};
 
 impl Dispatcher {
     pub(super) fn execute_on_all_keys(

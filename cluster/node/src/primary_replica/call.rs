@@ -1,4 +1,4 @@
-//! The attempts of one request for a primary; see `router::retry`.
+//! The attempts of one request for a primary; see `request::retry`.
 //!
 //! **Invariant.** Once an attempt at a write may have been executed, each later one names it. If none of them is
 //! answered, the client is told that the outcome is unknown.
@@ -25,9 +25,9 @@ use crate::api::Execution;
 use crate::command::OwnedInvocation;
 use crate::config::ClusterMode;
 use crate::context::{Deadline, Outlook, Timeouts, now};
-use crate::pipeline::{Permit, PipelineOrder};
-use crate::router::retry::{self, Next, ShardCall};
-use crate::router::split::{keyspace_dropped, stopping_error};
+use crate::request::pipeline::{Permit, PipelineOrder};
+use crate::request::retry::{self, Next, ShardCall};
+use crate::request::split::{keyspace_dropped, stopping_error};
 
 /// Pause between two attempts. In its first `RECENT_US`, a large request pauses longer, so that it
 /// does not crowd out small and older ones.

@@ -26,9 +26,9 @@ use crate::api::Execution;
 use crate::command::scatter::Plan;
 use crate::command::{Invocation, OwnedInvocation};
 use crate::context::{Feature, now};
-use crate::pipeline::{Caller, Entry, Kind, Permit, PipelineOrder, Slots};
 use crate::protocol_events::Subject;
-use crate::router::split::{self, Division};
+use crate::request::pipeline::{Caller, Entry, Kind, Permit, PipelineOrder, Slots};
+use crate::request::split::{self, Division};
 use crate::types::string::string_size_max;
 
 /// Gets the commands of this node's clients executed.

@@ -19,7 +19,7 @@ use super::host::Host;
 use super::proposals::Proposer;
 use crate::cache::LocalCache;
 use crate::context::{Outlook, now};
-use crate::pipeline::{Caller, PipelineOrder};
+use crate::request::pipeline::{Caller, PipelineOrder};
 
 /// How often `FLUSHALL` checks its progress.
 const POLL_INTERVAL: Duration = Duration::from_millis(2);

@@ -28,10 +28,10 @@ use super::value_sizes::ValueSizes;
 use super::wakeup::Wakeup;
 use crate::cache::MemoryKeyspaces;
 use crate::context::{NodeContext, PLACEMENT_GROUP, now};
-use crate::pipeline::PipelineOrder;
 use crate::placement::Placement;
 use crate::protocol_events::{ProtocolEvent, has_listener};
 use crate::replication::Groups;
+use crate::request::pipeline::PipelineOrder;
 use crate::task::step::conflict;
 use crate::transport::Peers;
 

@@ -14,8 +14,9 @@ use crate::command::OwnedInvocation;
 use crate::command::scatter::{self, Plan};
 use crate::context::now;
 use crate::evaluation::{REPLY_SIZE_MAX, reply_too_large, value_size};
-use crate::pipeline::Caller;
-use crate::router::{split, values_size};
+use crate::request::pipeline::Caller;
+use crate::request::split;
+use crate::router::values_size;
 
 impl Dispatcher {
     /// Runs calls concurrently and returns their replies in the same order.

@@ -24,8 +24,8 @@ use crate::cache::{Scope, salt_token};
 use crate::command::transaction::Transaction;
 use crate::command::{AllKeys, Invocation};
 use crate::context::{Feature, now};
-use crate::pipeline::PipelineOrder;
 use crate::protocol_events::Subject;
+use crate::request::pipeline::PipelineOrder;
 use crate::state_machine::key_scan;
 
 /// Runs the requests of local clients, other nodes and coordinators.

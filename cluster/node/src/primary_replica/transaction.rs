@@ -23,8 +23,8 @@ use crate::command::transaction::Transaction;
 use crate::command::{Invocation, OwnedInvocation, Statement};
 use crate::context::Feature;
 use crate::encoding::refusal::{Limit, Refusal};
-use crate::pipeline::{Caller, Kind, PipelineOrder, Slots};
-use crate::router::coordination::{self, single_reply};
+use crate::request::coordination::{self, single_reply};
+use crate::request::pipeline::{Caller, Kind, PipelineOrder, Slots};
 use crate::router::transaction;
 use crate::types::string::string_size_max;
 

@@ -12,7 +12,7 @@ use super::call::ShardWork;
 use super::dispatch::Dispatcher;
 use super::work::Work;
 use crate::context::now;
-use crate::pipeline::{Caller, PipelineOrder};
+use crate::request::pipeline::{Caller, PipelineOrder};
 
 impl Dispatcher {
     /// See `Node::count_replicas`.

@@ -1,12 +1,9 @@
-//! Routes each request to the node that can serve it.
+//! Routes the requests of Paxos and Raft keyspaces to the leaders of their groups.
 //!
 //! | module | responsibility |
 //! | --- | --- |
 //! | `dispatch` | turns a client command into one request for each group, merges the replies, and coordinates transactions across shards |
-//! | `coordination` | queues and evaluates transactions across shards, in every replication mode |
-//! | `split`, `retry` | divide a command by shard, and get each part served, also in primary-replica keyspaces |
 //! | `group_client` | finds a group's leader, and assigns request ids |
-//! | `all_keys` | runs the reads that cover a whole keyspace, in every replication mode |
 //! | `transaction` | finds the shards of a transaction, and splits it |
 //! | `local` | runs a request on this node |
 //! | `forward_server` | serves the requests that other nodes forward to this one |
@@ -18,13 +15,9 @@ pub(crate) use self::group_client::GroupClient;
 pub(crate) use self::local::LocalExecutor;
 pub(crate) use self::reply_size::{ReplySizes, values_size};
 
-pub(crate) mod all_keys;
-pub(crate) mod coordination;
 mod dispatch;
 mod forward_server;
 mod group_client;
 mod local;
 mod reply_size;
-pub(crate) mod retry;
-pub(crate) mod split;
 pub(crate) mod transaction;

@@ -20,9 +20,9 @@ use futures_util::FutureExt;
 use crate::command::{BlockingPop, OwnedInvocation, Wanted};
 use crate::config::ClusterMode;
 use crate::context::{Feature, now};
-use crate::pipeline::PipelineOrder;
 use crate::placement::Route;
 use crate::pubsub::{Place, Waiter};
+use crate::request::pipeline::PipelineOrder;
 use crate::server::Node;
 use crate::types::collection::Kind;
 

@@ -18,8 +18,8 @@ use crate::command::{AllKeys, Invocation, OwnedInvocation, Statement, unknown_ke
 use crate::config::ClusterMode;
 use crate::context::Feature;
 use crate::multi_master::needs_consensus;
-use crate::pipeline::PipelineOrder;
 use crate::placement::Route;
+use crate::request::pipeline::PipelineOrder;
 use crate::router::values_size;
 
 use crate::server::Node;

@@ -10,7 +10,7 @@ use super::Node;
 use crate::api::{Execution, KEYSPACE_CACHE, Watched};
 use crate::command::Statement;
 use crate::command::compat::{Registered, bind};
-use crate::pipeline::PipelineOrder;
+use crate::request::pipeline::PipelineOrder;
 
 impl Node {
     /// Starts a data command. Returns `Execution::Done` if the command does not have to wait.

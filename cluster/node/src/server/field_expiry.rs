@@ -8,8 +8,8 @@ use evenkeel_runtime as runtime;
 use evenkeel_wire::reply::Reply;
 
 use crate::context::Shards;
-use crate::pipeline::PipelineOrder;
 use crate::placement::Route;
+use crate::request::pipeline::PipelineOrder;
 use crate::server::Node;
 
 const IDLE_PAUSE: Duration = Duration::from_millis(100);

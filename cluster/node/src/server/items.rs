@@ -15,8 +15,8 @@ use evenkeel_wire::reply::Reply;
 use crate::api::{ItemCommand, ItemCondition, ItemReply, Watched};
 use crate::cache::salt_token;
 use crate::command::{OwnedInvocation, Statement, unknown_keyspace_error};
-use crate::pipeline::PipelineOrder;
 use crate::placement::Route;
+use crate::request::pipeline::PipelineOrder;
 use crate::server::Node;
 use crate::state_machine::ABSENT;
 

@@ -13,8 +13,8 @@ use crate::api::{Execution, LeaseCounters};
 use crate::command::leases::{LeaseOptions, refusal};
 use crate::command::{Invocation, OwnedInvocation, unknown_keyspace};
 use crate::context::{Feature, Shards};
-use crate::pipeline::PipelineOrder;
 use crate::placement::Route;
+use crate::request::pipeline::PipelineOrder;
 use crate::server::Node;
 
 /// A pause is a quarter of the time waited so far, within these limits.

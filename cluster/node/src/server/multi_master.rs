@@ -7,8 +7,8 @@ use evenkeel_wire::error::{ErrorKind, RequestError};
 
 use crate::api::{Execution, MultiMasterStatus, RepairReport, VersionedCommand};
 use crate::command::unknown_keyspace_error;
-use crate::pipeline::PipelineOrder;
 use crate::placement::Route;
+use crate::request::pipeline::PipelineOrder;
 use crate::server::Node;
 
 impl Node {

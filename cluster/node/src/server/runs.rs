@@ -29,9 +29,11 @@ use crate::command::{Invocation, OwnedInvocation, Statement, unknown_keyspace};
 use crate::context::Feature;
 use crate::diagnostics::buggify::{BuggifyPoint, buggify_at};
 use crate::evaluation::REPLY_SIZE_MAX;
-use crate::pipeline::{Entry, Kind, Nesting, Phase, PipelineOrder, RunId, RunScope, Slots};
 use crate::placement::Route;
-use crate::router::split::stopping_error;
+use crate::request::pipeline::{
+    Entry, Kind, Nesting, Phase, PipelineOrder, RunId, RunScope, Slots,
+};
+use crate::request::split::stopping_error;
 use crate::server::Node;
 
 /// Limits of one run. Its evaluation blocks the node, and its writes should fit into one log entry.

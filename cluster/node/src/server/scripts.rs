@@ -17,8 +17,8 @@ use crate::config::ClusterMode;
 use crate::context::Feature;
 use crate::encoding::refusal::{Limit, Refusal};
 use crate::multi_master::needs_consensus;
-use crate::pipeline::{Caller, Entry, Kind, Nesting, PipelineOrder, Slots};
 use crate::placement::Route;
+use crate::request::pipeline::{Caller, Entry, Kind, Nesting, PipelineOrder, Slots};
 use crate::server::Node;
 use crate::task::Task;
 

@@ -11,7 +11,7 @@ use super::items::{key_and_condition, statements_of};
 use crate::api::{ItemCommand, ItemCondition, ItemReply};
 use crate::command::transaction::Transaction;
 use crate::context::{PLACEMENT_GROUP, Shards};
-use crate::pipeline::PipelineOrder;
+use crate::request::pipeline::PipelineOrder;
 use crate::server::Node;
 use crate::server::items::{VersionMask, interpret};
 use crate::state_machine::ABSENT;

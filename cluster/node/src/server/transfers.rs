@@ -21,8 +21,8 @@ use crate::command::{Invocation, OwnedInvocation, codec, payload};
 use crate::context::Feature;
 use crate::diagnostics::buggify::batch_limit;
 use crate::evaluation::{EvalError, STRING_SIZE_MAX};
-use crate::pipeline::{Kind, Nesting, PipelineOrder, Slots};
 use crate::placement::Route;
+use crate::request::pipeline::{Kind, Nesting, PipelineOrder, Slots};
 use crate::server::Node;
 
 /// Maximum size of a payload that is read in pages, in bytes.

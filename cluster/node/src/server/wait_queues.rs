@@ -12,9 +12,9 @@ use crate::command::Wanted;
 use crate::config::ClusterMode;
 use crate::context::Feature;
 use crate::diagnostics::observe::digest;
-use crate::pipeline::PipelineOrder;
 use crate::placement::Route;
 use crate::pubsub::LengthRead;
+use crate::request::pipeline::PipelineOrder;
 use crate::server::Node;
 
 impl Node {

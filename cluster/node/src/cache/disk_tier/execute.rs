@@ -24,7 +24,7 @@ use crate::cache::{LocalCache, Scope};
 use crate::command::transaction::Transaction;
 use crate::command::{Invocation, OwnedInvocation};
 use crate::config::CacheDisk;
-use crate::pipeline::{Entry, Kind, PipelineOrder, Slots};
+use crate::request::pipeline::{Entry, Kind, PipelineOrder, Slots};
 
 /// Counts a command in `DiskTier::waiting` until it is dropped.
 struct WaitGuard(Rc<DiskTier>);

@@ -18,7 +18,7 @@ use crate::cache::disk_tier::access::AccessIntent;
 use crate::cache::disk_tier::fetched::{ChangeWatch, FetchedValues};
 use crate::evaluation::REPLY_SIZE_MAX;
 use crate::evaluation::events::Event;
-use crate::pipeline::Permit;
+use crate::request::pipeline::Permit;
 
 /// Maximum number of concurrent disk reads for one command.
 const READ_COUNT_MAX: usize = 64;

@@ -27,14 +27,14 @@ use crate::command::transaction::Effects;
 use crate::context::{Deadline, Feature};
 use crate::evaluation::hidden_keys::{decode_table_chunk, is_hidden, table_chunk};
 use crate::evaluation::{Seen, View};
-use crate::pipeline::Caller;
 use crate::primary_replica::call::RETRY_PAUSE;
 use crate::primary_replica::forward::{Forwarded, PrimaryRoute, RequestKind};
 use crate::primary_replica::host::Host;
 use crate::primary_replica::keyspace::Keyspace;
-use crate::router::coordination::{
+use crate::request::coordination::{
     Failure, ReadSet, Reader, VALUE_BYTES_MAX, ValueBytes, reads_too_much,
 };
+use crate::request::pipeline::Caller;
 use crate::task::step::decode_reply;
 
 /// Maximum size of all that is read, in bytes. One command in one shard can read half as much.

@@ -25,7 +25,6 @@ use crate::command::transaction::{Destination, Effects};
 use crate::context::{Deadline, NodeContext, Outlook, now};
 use crate::diagnostics::counters::count;
 use crate::encoding::transaction::TransactionId;
-use crate::pipeline::PipelineOrder;
 use crate::primary_replica::call::{RETRY_PAUSE, ShardCalls, dropped};
 use crate::primary_replica::forward::{Forwarded, PrimaryRoute, RemotePrimaries, RequestKind};
 use crate::primary_replica::host::Host;
@@ -34,9 +33,10 @@ use crate::primary_replica::primary::Executor;
 use crate::primary_replica::replies::unanswered;
 use crate::primary_replica::work::Work;
 use crate::protocol_events::stall_at;
-use crate::router::coordination::{
+use crate::request::coordination::{
     Conditional, Coordinator, Counters, Failure, Queues, ReadSet, Submission, out_of_time,
 };
+use crate::request::pipeline::PipelineOrder;
 use crate::task::step::conflict;
 
 const RENEWAL_TICKS: u32 = 4;

@@ -12,7 +12,7 @@ use super::step::{PIECE_SIZE, ShardWrites, Writes};
 use crate::command::transaction::Effects;
 use crate::diagnostics::buggify::batch_limit;
 use crate::evaluation::{View, Write, hidden_keys};
-use crate::router::coordination::ReadSet;
+use crate::request::coordination::ReadSet;
 use crate::task::step::to_key_write;
 
 /// A shard, and the participant that has locked its keys.

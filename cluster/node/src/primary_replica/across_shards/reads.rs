@@ -18,7 +18,7 @@ use crate::primary_replica::keyspace::Keyspace;
 use crate::primary_replica::locks::KeyId;
 use crate::primary_replica::replies::unanswered;
 use crate::primary_replica::waiting::NotExecuted;
-use crate::router::coordination::{EARLY_BYTES_MAX, EARLY_VALUE_SIZE};
+use crate::request::coordination::{EARLY_BYTES_MAX, EARLY_VALUE_SIZE};
 use crate::task::step::{KeyState, KeyStates, conflict, encode_reply};
 use crate::types::collection::links;
 

@@ -19,11 +19,11 @@ use super::intents::OverdueIntent;
 use super::participant::IDLE_TICKS_MAX;
 use super::step::{ShardAction, ShardStep, Shards, Verdict};
 use crate::encoding::transaction::TransactionId;
-use crate::pipeline::PipelineOrder;
 use crate::primary_replica::call::{PrimaryCall, ShardWork};
 use crate::primary_replica::keyspace::Keyspace;
 use crate::primary_replica::work::Work;
 use crate::protocol_events::stall_at;
+use crate::request::pipeline::PipelineOrder;
 
 /// The shards that a prepared transaction writes.
 pub(super) struct Written {

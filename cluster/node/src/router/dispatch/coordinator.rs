@@ -37,12 +37,12 @@ use crate::config::ClusterMode;
 use crate::context::{Feature, NodeContext, Shards, now};
 use crate::diagnostics::counters::count;
 use crate::evaluation::hidden_keys::is_hidden;
-use crate::pipeline::Caller;
 use crate::protocol_events::stall_at;
-use crate::router::coordination::{
+use crate::request::coordination::{
     self, Conditional, Coordinator, EARLY_VALUE_SIZE, Failure, Queues, ReadSet, Submission,
     single_reply,
 };
+use crate::request::pipeline::Caller;
 use crate::task::Task;
 use crate::task::step::{conflict, is_conflict};
 

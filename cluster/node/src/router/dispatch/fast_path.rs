@@ -8,7 +8,7 @@ use evenkeel_engine::store::{self, Value};
 use crate::api::{Hint, KEYSPACE_CACHE, KEYSPACE_DEFAULT};
 use crate::context::Shards;
 use crate::diagnostics::bugs::{Bug, planted};
-use crate::pipeline::PipelineOrder;
+use crate::request::pipeline::PipelineOrder;
 use crate::router::dispatch::Router;
 use crate::state_machine::{Moment, is_expired};
 

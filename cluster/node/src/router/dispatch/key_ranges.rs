@@ -18,7 +18,7 @@ use futures_util::future::join_all;
 use super::{Router, merge_parts};
 use crate::command::scatter::Split;
 use crate::context::{Deadline, PLACEMENT_GROUP, group_of, shard_of};
-use crate::pipeline::Caller;
+use crate::request::pipeline::Caller;
 use crate::router::group_client::call::timed_out;
 use crate::task::Task;
 use crate::task::range::decode_moved_on;

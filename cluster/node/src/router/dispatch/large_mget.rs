@@ -14,8 +14,8 @@ use crate::command::{Invocation, OwnedInvocation};
 use crate::config::ClusterMode;
 use crate::context::Shards;
 use crate::evaluation::{REPLY_SIZE_MAX, reply_too_large, value_size};
-use crate::pipeline::{Caller, Kind, Nesting, PipelineOrder, Slots};
 use crate::placement::Route;
+use crate::request::pipeline::{Caller, Kind, Nesting, PipelineOrder, Slots};
 use crate::router::dispatch::Router;
 
 /// A batch takes no further shard once its values have this estimated size, in bytes.

@@ -11,11 +11,11 @@ use evenkeel_wire::reply::Reply;
 
 use crate::command::{AllKeys, OwnedInvocation};
 use crate::context::Shards;
-use crate::pipeline::Caller;
+use crate::request::pipeline::Caller;
+use crate::request::split;
 use crate::router::dispatch::Router;
 use crate::router::dispatch::range_walk::RangeWalk;
 use crate::router::group_client::call::GroupCall;
-use crate::router::split;
 use crate::state_machine::{Part, range_from};
 use crate::task::{Request, Task};
 

@@ -22,8 +22,8 @@ use crate::command::scan::{self, Place};
 use crate::command::{AllKeys, OwnedInvocation};
 use crate::context::shard_of;
 use crate::encoding::bounds::{Interval, has_key};
-use crate::pipeline::Caller;
-use crate::router::all_keys::ShardReader;
+use crate::request::all_keys::ShardReader;
+use crate::request::pipeline::Caller;
 use crate::state_machine::Part;
 use crate::task::range::{RangeTask, decode_covered};
 

@@ -32,8 +32,8 @@ use crate::config::ClusterMode;
 use crate::context::Feature;
 use crate::diagnostics::buggify::{BuggifyPoint, buggify_at};
 use crate::diagnostics::observe::digest;
-use crate::pipeline::{Caller, Entry, Kind, Permit, Slots};
-use crate::router::split::stopping_error;
+use crate::request::pipeline::{Caller, Entry, Kind, Permit, Slots};
+use crate::request::split::stopping_error;
 use crate::task::{Request, Task, WriteClass};
 
 /// A read from disk fetches a whole entry, so a batch is small.

@@ -1,4 +1,4 @@
-//! The attempts of one request for a consensus group; see `router::retry`.
+//! The attempts of one request for a consensus group; see `request::retry`.
 //!
 //! **Invariant.** Once a write may be in a log, every retry uses the same request id, so the write
 //! is applied at most once. From then on the client gets the write's reply or "outcome unknown",
@@ -25,13 +25,13 @@ use crate::diagnostics::buggify::{BuggifyPoint, buggify_sometimes};
 use crate::diagnostics::bugs::{Bug, planted};
 
 use crate::encoding::reply;
-use crate::pipeline::Caller;
 use crate::replication::{Attempt, ProposalResult};
+use crate::request::pipeline::Caller;
+use crate::request::retry::{self, Next, ShardCall};
+use crate::request::split::keyspace_dropped;
 use crate::router::group_client::GroupClient;
 use crate::router::group_client::client_session::OpeningGuard;
 use crate::router::local::read_validation::ReadVersions;
-use crate::router::retry::{self, Next, ShardCall};
-use crate::router::split::keyspace_dropped;
 use crate::state_machine::Outcome;
 use crate::task::step::conflict;
 use crate::task::{Request, Task, Unserved, is_capacity_error, value_lost};

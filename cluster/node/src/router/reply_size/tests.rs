@@ -7,7 +7,7 @@ use super::*;
 use crate::api::{Execution, KEYSPACE_CACHE, KEYSPACE_DEFAULT};
 use crate::common;
 use crate::evaluation::reply_too_large;
-use crate::pipeline::PipelineOrder;
+use crate::request::pipeline::PipelineOrder;
 use crate::server::Node;
 
 fn transaction(lines: &[&str]) -> Vec<OwnedCommand> {

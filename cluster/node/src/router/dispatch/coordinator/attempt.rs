@@ -21,13 +21,13 @@ use crate::context::{Deadline, Feature, Shards, now};
 use crate::encoding::transaction::TransactionId;
 use crate::evaluation::hidden_keys::{CopyRequest, is_hidden};
 use crate::evaluation::{REPLY_SIZE_MAX, STRING_SIZE_MAX, View};
-use crate::pipeline::Caller;
 use crate::protocol_events::{ProtocolEvent, has_listener, stall_at};
-use crate::router::GroupClient;
-use crate::router::coordination::{
+use crate::request::coordination::{
     EARLY_BYTES_MAX, EARLY_VALUE_SIZE, Failure, ReadSet, Reader, VALUE_BYTES_MAX, ValueBytes,
     out_of_time, reads_too_much,
 };
+use crate::request::pipeline::Caller;
+use crate::router::GroupClient;
 use crate::router::dispatch::Router;
 use crate::router::group_client::call::{GroupCall, timed_out};
 use crate::task::range::decode_moved_on;

@@ -5,8 +5,8 @@ use tokio::sync::oneshot;
 
 use crate::context::Outlook;
 use crate::diagnostics::bugs::{Bug, planted};
-use crate::pipeline::{Caller, LogicalTime, Permit, ReadInterval};
 use crate::placement::Placement;
+use crate::request::pipeline::{Caller, LogicalTime, Permit, ReadInterval};
 use crate::task::Task;
 
 /// A request's place among the others of its connection.

@@ -5,8 +5,8 @@ use evenkeel_engine::disk::memory::MemoryDisk;
 use super::*;
 use crate::command::OwnedInvocation;
 use crate::common;
-use crate::pipeline::PipelineOrder;
 use crate::replication::ReadOutcome;
+use crate::request::pipeline::PipelineOrder;
 use crate::server::Node;
 
 fn future_size<F>(_: impl FnOnce(GroupCall) -> F) -> usize {

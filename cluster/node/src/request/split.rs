@@ -13,7 +13,7 @@ use evenkeel_wire::reply::Reply;
 use crate::command::scatter::{self, CROSS_SLOT, Plan, Split};
 use crate::command::{Invocation, OwnedInvocation};
 use crate::config::ClusterMode;
-use crate::pipeline::Slots;
+use crate::request::pipeline::Slots;
 
 /// How a command runs.
 pub(crate) enum Division {

@@ -24,7 +24,7 @@ use crate::command::Statement;
 use crate::command::transaction::Transaction;
 use crate::context::{Deadline, NodeContext};
 use crate::diagnostics::observe::digest;
-use crate::pipeline::{Caller, LogicalTime, PartIntervals, ReadInterval};
+use crate::request::pipeline::{Caller, LogicalTime, PartIntervals, ReadInterval};
 
 const BATCH_COUNT_MAX: usize = 128;
 /// Maximum size of a batch's arguments and scripts, in bytes.

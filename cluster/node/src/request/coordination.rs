@@ -16,8 +16,8 @@ use crate::command::transaction::{Destination, Effects, Environment, Transaction
 use crate::command::{OwnedInvocation, script};
 use crate::context::NodeContext;
 use crate::encoding::refusal::Limit;
-use crate::pipeline::Caller;
 use crate::pubsub::ChangeFeed;
+use crate::request::pipeline::Caller;
 
 mod folds;
 mod queue;

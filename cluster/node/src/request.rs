@@ -1,0 +1,14 @@
+//! The parts of the request path that the replication modes share.
+//!
+//! | module | responsibility |
+//! | --- | --- |
+//! | `pipeline` | keeps the commands of a connection in order, and holds those in flight in slices |
+//! | `split`, `retry` | divide a command by shard, and get each part served |
+//! | `coordination` | queues and evaluates transactions across shards |
+//! | `all_keys` | runs the reads that cover a whole keyspace |
+
+pub(crate) mod all_keys;
+pub(crate) mod coordination;
+pub(crate) mod pipeline;
+pub(crate) mod retry;
+pub(crate) mod split;
