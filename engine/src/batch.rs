@@ -256,6 +256,7 @@ pub struct Operations<'a> {
 }
 
 impl<'a> Operations<'a> {
+    #[inline]
     fn next_typed(&mut self) -> Option<(Operation<'a>, ValueType)> {
         self.left = self.left.checked_sub(1)?;
         Some(take_operation(&mut self.rest).expect("`Batch::decode` validated the payload"))
@@ -277,6 +278,7 @@ impl<'a> Iterator for Operations<'a> {
 impl ExactSizeIterator for Operations<'_> {}
 impl FusedIterator for Operations<'_> {}
 
+#[inline]
 fn take_operation<'a>(rest: &mut &'a [u8]) -> Result<(Operation<'a>, ValueType), BatchError> {
     let [tag] = *take(rest, 1)? else { unreachable!("took one byte") };
     let (tag, is_typed) = (tag & !FLAG_TYPED, tag & FLAG_TYPED != 0);
@@ -303,12 +305,19 @@ fn take_operation<'a>(rest: &mut &'a [u8]) -> Result<(Operation<'a>, ValueType),
     Ok((Operation::Put { key, value, expires_at_ms }, value_type))
 }
 
+#[inline(always)]
 fn take_sized<'a>(
     rest: &mut &'a [u8],
     field: &'static str,
     size_max: usize,
 ) -> Result<&'a [u8], BatchError> {
-    let size = take_varint(rest, field)?;
+    let size = match **rest {
+        [size @ 0..0x80, ref after @ ..] => {
+            *rest = after;
+            size.into()
+        }
+        _ => take_varint(rest, field)?,
+    };
     if size_max < size {
         return Err(BatchError::Field(field));
     }
@@ -327,6 +336,7 @@ fn take_varint(rest: &mut &[u8], field: &'static str) -> Result<usize, BatchErro
     Err(BatchError::Field(field))
 }
 
+#[inline(always)]
 fn take<'a>(rest: &mut &'a [u8], size: usize) -> Result<&'a [u8], BatchError> {
     let (taken, after) = rest.split_at_checked(size).ok_or(BatchError::Torn)?;
     *rest = after;

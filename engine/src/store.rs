@@ -400,6 +400,12 @@ impl Store {
         self.find(slot, Tag::of(self.hash(key)), key).map(|address| self.found(address))
     }
 
+    /// Like `peek_unspilled`, with the value's type.
+    #[doc(hidden)]
+    pub fn peek_unspilled_typed(&self, slot: u16, key: &[u8]) -> Option<(Found<'_>, ValueType)> {
+        self.find(slot, Tag::of(self.hash(key)), key).map(|address| self.found_typed(address))
+    }
+
     /// Returns the log pointer of a key's value, whether or not the value is in memory. Returns
     /// `None` for an absent or spilled key and in a `MemoryOnly` store.
     pub fn value_pointer(&self, slot: u16, key: &[u8]) -> Option<(Location, u32)> {

@@ -285,8 +285,8 @@ impl Arena {
     pub(super) fn kill(&mut self, address: ItemAddress) {
         let (number, offset) = split(address);
         let segment = &mut self.segments[number as usize];
-        let header = Header::read(self.tier, &segment.items[offset..]);
-        let size = header.stored_size(segment.queue.has_values());
+        let size =
+            item::stored_size(self.tier, &segment.items[offset..], segment.queue.has_values());
         item::kill(&mut segment.items[offset..]);
         segment.dead += size as u32;
         let queue = segment.queue;
@@ -394,9 +394,8 @@ impl Arena {
         let items = std::mem::take(&mut segment.items);
         let mut offset = segment.consumed as usize;
         while offset < items.len() {
-            let header = Header::read(self.tier, &items[offset..]);
-            let size = header.stored_size(queue.has_values());
-            if !header.is_dead {
+            let size = item::stored_size(self.tier, &items[offset..], queue.has_values());
+            if !item::is_dead(&items[offset..]) {
                 let item = &items[offset..offset + size];
                 let output = self.output(queue, number, size);
                 let target = &mut self.segments[output as usize].items;

@@ -218,19 +218,22 @@ impl Store {
                 self.segment_usage.changed(slot, tag, key.len());
             }
         }
+
+        let tier = self.tier;
+        let size = header.item_size(tier, value.is_some());
+        let value = value.unwrap_or_default();
+        let write = |items: &mut Vec<u8>| header.write(tier, key, value, items);
         if queue == old_queue {
-            let (tier, bytes) = (self.tier, value.unwrap_or_default());
-            if header.write_over(tier, &old, bytes, self.arena.item_mut(address)) {
-                return;
-            }
+            let header_size = size - key.len() - value.len();
             // A key is often given its TTL or more elements right after its creation.
-            let size = header.item_size(tier, value.is_some());
-            let write = |items: &mut Vec<u8>| header.write(tier, key, bytes, items);
-            if self.arena.replace_newest(address, size, write) {
+            if header.write_over(tier, header_size, &old, value, self.arena.item_mut(address))
+                || self.arena.replace_newest(address, size, write)
+            {
                 return;
             }
         }
-        let new = self.push(queue, &header, key, value);
+
+        let new = self.arena.push(queue, size, write);
         let found = self.index.replace(slot, tag, address, new);
         assert!(found, "every item is in the index");
         self.arena.kill(address);

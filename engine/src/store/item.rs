@@ -20,6 +20,8 @@
 //! Invariant: the header determines the item's size, so an arena segment can be iterated. Integers
 //! are little-endian. This layout is never stored or sent.
 
+use std::ops::Range;
+
 use super::Tier;
 use crate::{Location, ValueType};
 
@@ -131,14 +133,15 @@ impl Header {
 
     /// Overwrites the header and value of an item with the same key and the header `old`. Returns
     /// `false` and changes nothing unless the value has the same size and the header is no longer.
+    /// `size` is that of this header.
     pub(super) fn write_over(
         &self,
         tier: Tier,
+        size: usize,
         old: &Header,
         value: &[u8],
         item: &mut [u8],
     ) -> bool {
-        let size = self.item_size(tier, false) - self.key_size as usize;
         if (old.key_at as usize) < size || self.value_size != old.value_size {
             return false;
         }
@@ -233,16 +236,37 @@ impl Header {
 
 /// Returns an item's key without decoding the whole header, for lookups.
 pub(super) fn key(tier: Tier, item: &[u8]) -> &[u8] {
-    let flags = item[1];
-    if flags & KEY_SIZE_FOLLOWS == KEY_SIZE_FOLLOWS {
-        return Header::read(tier, item).key(item);
+    match short_key_range(tier, item) {
+        Some(range) => &item[range],
+        None => Header::read(tier, item).key(item),
     }
+}
+
+/// Like `Header::stored_size`, without decoding the whole header.
+#[inline]
+pub(super) fn stored_size(tier: Tier, item: &[u8], is_resident: bool) -> usize {
+    let Some(key) = short_key_range(tier, item) else {
+        return Header::read(tier, item).stored_size(is_resident);
+    };
+    let (_, value_size) = ValueType::split(read_varint(item, &mut 2));
+    key.end + if is_resident { value_size as usize } else { 0 }
+}
+
+/// Returns where an item's key is, if its size is among the flags.
+#[inline(always)]
+fn short_key_range(tier: Tier, item: &[u8]) -> Option<Range<usize>> {
+    let flags = item[1];
+    let key_size = Some(flags & KEY_SIZE_FOLLOWS).filter(|size| *size != KEY_SIZE_FOLLOWS)?;
     let deadline = if flags & VOLATILE == 0 { 0 } else { 8 };
     let key_at = match tier {
         Tier::MemoryOnly => skip_varints(item, 2, 1) + 4 + deadline,
         Tier::BackedByLog => skip_varints(item, skip_varints(item, 2, 2) + deadline, 4),
     };
-    &item[key_at..][..usize::from(flags & KEY_SIZE_FOLLOWS)]
+    Some(key_at..key_at + usize::from(key_size))
+}
+
+pub(super) fn is_dead(item: &[u8]) -> bool {
+    item[1] & DEAD != 0
 }
 
 /// Returns the eviction policy's state for an item.
@@ -285,7 +309,8 @@ pub(super) fn kill(item: &mut [u8]) {
 }
 
 fn varint_size(value: u64) -> usize {
-    (64 - (value | 1).leading_zeros()).div_ceil(7) as usize
+    // This equals the number of bits divided by 7 and rounded up, without a division.
+    (((value | 1).ilog2() * 9 + 73) / 64) as usize
 }
 
 /// A buffer for encoding a header.
@@ -315,10 +340,16 @@ impl Target {
     }
 }
 
-#[inline]
+#[inline(always)]
 fn read_varint(item: &[u8], at: &mut usize) -> u64 {
-    let mut value = 0;
-    let mut shift = 0;
+    let first = item[*at];
+    *at += 1;
+    if first < 0x80 {
+        return first.into();
+    }
+
+    let mut value = u64::from(first & 0x7f);
+    let mut shift = 7;
     loop {
         let byte = item[*at];
         *at += 1;
@@ -332,8 +363,18 @@ fn read_varint(item: &[u8], at: &mut usize) -> u64 {
 }
 
 /// Returns the offset after `count` varints that start at `at`.
-#[inline]
+#[inline(always)]
 fn skip_varints(item: &[u8], mut at: usize, mut count: usize) -> usize {
+    if 1 < count
+        && let Some(bytes) = item[at..].first_chunk()
+    {
+        let last_bytes = !u128::from_le_bytes(*bytes) & u128::from_le_bytes([0x80; 16]);
+        let wanted = (1..count).fold(last_bytes, |bits, _| bits & bits.wrapping_sub(1));
+        if wanted != 0 {
+            return at + wanted.trailing_zeros() as usize / 8 + 1;
+        }
+    }
+
     while 0 < count {
         count -= usize::from(item[at] < 0x80);
         at += 1;

@@ -8,7 +8,7 @@
 use std::hint::black_box;
 
 use super::Store;
-use super::item::Header;
+use super::item;
 use crate::index::{Tag, hash};
 
 /// Number of keys prefetched together. Larger batches would not overlap better, because a CPU looks
@@ -75,7 +75,7 @@ impl Store {
             .fold(0, |seen, byte| seen ^ u64::from(*byte));
 
         for item in items.iter_mut().filter(|item| !item.is_empty()) {
-            *item = &item[..Header::read(self.tier, item).stored_size(true).min(item.len())];
+            *item = &item[..item::stored_size(self.tier, item, true).min(item.len())];
         }
         for item in items {
             let lines = (1..LINE_COUNT_MAX).filter_map(|line| item.get(line * LINE_SIZE));

@@ -293,7 +293,7 @@ enum Line {
 const NUMBER_SIZE_MAX: usize = 32;
 
 /// Parses the length line that starts at `start`.
-#[inline]
+#[inline(always)]
 fn line(buffer: &[u8], start: usize) -> Line {
     // Fast path: almost all lengths have at most three digits.
     match buffer.get(start..) {

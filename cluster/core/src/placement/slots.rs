@@ -30,13 +30,16 @@ fn tag(key: &[u8]) -> &[u8] {
 
 /// CRC-16/XMODEM: polynomial 0x1021, initial value 0, not reflected.
 fn crc16(bytes: &[u8]) -> u16 {
-    let (long, rest) = bytes.as_chunks::<8>();
-    let (short, rest) = rest.as_chunks::<4>();
-    let crc = short.iter().fold(long.iter().fold(0, add_chunk), add_chunk);
-    rest.iter().fold(crc, |crc, &byte| {
-        let index = usize::from((crc >> 8) as u8 ^ byte);
-        (crc << 8) ^ CRC16[0][index]
-    })
+    let Some(first) = bytes.first_chunk::<8>() else {
+        return bytes
+            .iter()
+            .fold(0, |crc, &byte| (crc << 8) ^ CRC16[0][usize::from((crc >> 8) as u8 ^ byte)]);
+    };
+
+    // Leading zeros do not change this CRC, so they fill up the first chunk.
+    let (head, chunks) = bytes.as_rchunks::<8>();
+    let head = u64::from_le_bytes(*first).unbounded_shl(64 - 8 * head.len() as u32);
+    chunks.iter().fold(add_chunk(0, &head.to_le_bytes()), add_chunk)
 }
 
 /// Processes several bytes with independent table lookups (slicing-by-N).

@@ -27,6 +27,7 @@ proptest! {
             header.write(tier, &key, value, &mut item);
             let item = &mut item[3..];
             prop_assert_eq!(item.len(), header.item_size(tier, resident));
+            prop_assert_eq!(item.len(), stored_size(tier, item, resident));
             let read = Header::read(tier, item);
             prop_assert_eq!((read.usage, read.is_dead), (header.usage, false));
             prop_assert_eq!(read.is_changed, header.is_changed);
@@ -67,7 +68,7 @@ proptest! {
             let new_value = vec![b'n'; value.len() + size_change];
             let new = Header::new(&key, new_value.len(), version, expires_at_ms, old.pointer);
             let fits = size_change == 0 && new.item_size(tier, true) <= item.len();
-            prop_assert_eq!(new.write_over(tier, &old, &new_value, &mut item), fits);
+            prop_assert_eq!(new.write_over(tier, new.item_size(tier, false) - key.len(), &old, &new_value, &mut item), fits);
             if fits {
                 let read = Header::read(tier, &item);
                 prop_assert_eq!((read.key(&item), read.value(&item)), (&key[..], &new_value[..]));

@@ -15,6 +15,7 @@ impl Reply {
     /// Appends this reply to `target`, encoded for `protocol`.
     pub fn encode<B: BufMut>(&self, protocol: Protocol, target: &mut B) {
         match self {
+            Reply::Simple(text) if text == "OK" => target.put_slice(b"+OK\r\n"),
             Reply::Simple(text) => write_simple(text, target),
             Reply::Error(text) => write_error(text, target),
             Reply::Integer(number) => write_integer(*number, target),
