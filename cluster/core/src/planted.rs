@@ -77,6 +77,10 @@ planted_bugs! {
     LossKeepsSubscribers => "node/loss-keeps-subscribers",
     /// The writes of a declined batch run in reverse order.
     DeclinedBatchReordered => "node/declined-batch-reordered",
+    /// After the refusal of a sliced read, the later ones keep their replies.
+    LaterSlicedReadKept => "node/later-sliced-read-kept",
+    /// A forwarded command of a slice frees its hash slot before it is repeated.
+    RepeatFreesSlot => "node/repeat-frees-slot",
     /// A retried batch is declined without a log entry, so its first copy can still be applied.
     RetriedBatchDeclined => "node/retried-batch-declined",
     /// A pipelined command joins a run although another command has come between.

@@ -69,6 +69,10 @@ probes! {
     WritesBatched => "consensus/writes-batched",
     /// The writes of such a request run alone after all.
     BatchDeclined => "consensus/batch-declined",
+    /// A leader serves a `GET` of another node's slice.
+    SlicedReadServed => "consensus/sliced-read-served",
+    /// The reads of a slice start again, because one of them was not served.
+    SlicedReadsRepeated => "consensus/sliced-reads-repeated",
     /// Pipelined commands that would wait for each other become one transaction.
     RunJoined => "consensus/run-joined",
     /// That transaction fails without an effect, so its commands run alone.

@@ -30,6 +30,7 @@ use evenkeel_runtime::{clock, either, sleep, timeout, yield_now};
 use evenkeel_wire::reply::Reply;
 use evenkeel_wire::resp::{self, Parse, Parser, ProtocolError};
 
+use self::completions::Completions;
 use crate::clients::{Client, CloseReason};
 use crate::commands::registry::Registry;
 use crate::commands::scripts;
@@ -40,13 +41,14 @@ use crate::limits::{
 };
 use crate::metrics::gauges::{Blocked, Contribution};
 use crate::prefetch::prefetch_pipeline;
-use crate::replies::Replies;
+use crate::replies::{CommandRecord, Replies};
 use crate::service::Service;
 use crate::session::Session;
 use crate::shared::Shared;
 use crate::stopwatch::Stopwatch;
 
 mod admission;
+mod completions;
 mod linger;
 mod payload;
 mod push;
@@ -237,11 +239,11 @@ impl<S: Service> Connection<S> {
         if replies.pending_count() == 0 {
             return;
         }
-        let mut now_us = None;
-        let completed = replies.poll(context, self.shared.reply_size_max(), |record, encoded| {
-            let now_us = *now_us.get_or_insert_with(clock::monotonic_us);
-            self.shared.record_completion(record, encoded, now_us, &self.client);
-        });
+
+        let mut completions = Completions::new(&self.shared, &self.client);
+        let on_complete = |record: &CommandRecord, encoded: &[u8]| completions.add(record, encoded);
+        let completed = replies.poll(context, self.shared.reply_size_max(), on_complete);
+        completions.record_calls();
         if completed {
             self.client.pending_count.set(replies.pending_count());
             self.progress.set(true);
@@ -304,28 +306,41 @@ impl<S: Service> Connection<S> {
             if !self.reserve_input(&mut input.query, read_size, &mut input_entry).await {
                 return;
             }
-            if self.replies.borrow().has_output() {
-                self.yield_to_write_half().await;
-            }
-            let spare_capacity = input.query.capacity() - input.query.len();
-            if RETAINED_BUFFER_SIZE <= input.query.len() {
-                self.client.input_stalled_us.set(clock::monotonic_us().max(1));
-            }
-            let read = reader.read(&mut input.query).await;
-            self.client.input_stalled_us.set(0);
-            let Ok(count @ 1..) = read else { return };
-            self.count_input(count);
-
-            // After a full read more is waiting, and a yield would let the first part commit alone.
-            if count == spare_capacity {
-                read_size = DRAINING_READ_SIZE_MAX.min(read_size * 4);
-            } else {
-                read_size = READ_SIZE_MAX.min(read_size);
-                if !input.had_long_batch {
-                    self.join_prefetch_batch(&input).await;
-                }
-            }
+            let Some(next_size) = self.read_once(reader, &mut input, read_size).await else {
+                return;
+            };
+            read_size = next_size;
         }
+    }
+
+    /// Reads into the reserved space. Returns the size of the next read, or `None` if the input has ended.
+    async fn read_once(
+        &self,
+        reader: &mut TcpReader,
+        input: &mut ReadState,
+        read_size: usize,
+    ) -> Option<usize> {
+        if self.replies.borrow().has_output() {
+            self.yield_to_write_half().await;
+        }
+
+        let spare_capacity = input.query.capacity() - input.query.len();
+        if RETAINED_BUFFER_SIZE <= input.query.len() {
+            self.client.input_stalled_us.set(clock::monotonic_us().max(1));
+        }
+        let read = reader.read(&mut input.query).await;
+        self.client.input_stalled_us.set(0);
+        let Ok(count @ 1..) = read else { return None };
+        self.count_input(count);
+
+        // After a full read more is waiting, and a yield would let the first part commit alone.
+        if count == spare_capacity {
+            return Some(DRAINING_READ_SIZE_MAX.min(read_size * 4));
+        }
+        if !input.had_long_batch {
+            self.join_prefetch_batch(input).await;
+        }
+        Some(READ_SIZE_MAX.min(read_size))
     }
 
     fn first_read_state(&self) -> ReadState {

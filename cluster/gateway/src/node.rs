@@ -5,19 +5,15 @@ use std::rc::Rc;
 use bytes::Bytes;
 use evenkeel_node::api::{
     Condition, Execution, Hint, KeyspaceChange, KeyspaceInfo, MemoryUsage, MultiMasterStatus,
-    NodeStatus, Operation, PipelineOrder, RepairReport, ShardState, SnapshotBegun, SummarySource,
-    Topology, VersionedCommand, Watched,
+    NodeStatus, Operation, PipelineOrder, RepairReport, ShardState, SnapshotBegun, Started,
+    SummarySource, Topology, VersionedCommand, Watched,
 };
 use evenkeel_node::command::{Invocation, Statement};
 use evenkeel_node::node::Node;
 use evenkeel_wire::arguments::Arguments;
-use evenkeel_wire::command::{Command, OwnedCommand, SetOptions};
-use evenkeel_wire::reply::{write_bulk, write_null};
+use evenkeel_wire::command::{Command, OwnedCommand};
 
 use crate::service::{Call, PendingOperation, PendingResult, PendingWatch, ReplyWriter, Service};
-
-/// `Reply::OK` in wire format.
-const OK: &[u8] = b"+OK\r\n";
 
 impl Service for Node {
     fn execute(
@@ -56,6 +52,16 @@ impl Service for Node {
     }
 
     #[inline]
+    fn start_in_slice(
+        self: &Rc<Self>,
+        keyspace: u8,
+        call: Call<'_>,
+        order: &PipelineOrder,
+    ) -> Started {
+        self.start_data_command(keyspace, call.0, order)
+    }
+
+    #[inline]
     fn start_command_into(
         self: &Rc<Self>,
         keyspace: u8,
@@ -63,25 +69,7 @@ impl Service for Node {
         order: &PipelineOrder,
         writer: ReplyWriter<'_>,
     ) -> bool {
-        if let Some(key) = command.as_get() {
-            let write = |value: Option<&[u8]>| match value {
-                Some(value) => write_bulk(value, writer.output),
-                None => write_null(writer.protocol, writer.output),
-            };
-            return self.fast_get(keyspace, key, order, write).is_some();
-        } else if let Some(key) = command.as_plain_lease() {
-            return self.fast_hit(keyspace, key, order, |value| {
-                writer.output.extend_from_slice(b"*3\r\n+hit\r\n");
-                write_bulk(value, writer.output);
-                write_null(writer.protocol, writer.output);
-            });
-        }
-        let set = |(key, value)| self.fast_set(keyspace, key, value, SetOptions::default(), order);
-        let is_set = command.as_plain_set().is_some_and(set);
-        if is_set {
-            writer.output.extend_from_slice(OK);
-        }
-        is_set
+        self.reply_at_once(keyspace, command, order, writer.protocol, writer.output)
     }
 
     fn estimate_reply(self: &Rc<Self>, keyspace: u8, (command, _): Call<'_>) -> usize {

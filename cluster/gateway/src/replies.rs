@@ -5,16 +5,16 @@
 //! ```
 //!
 //! While no reply is pending, replies are encoded directly into `output`. This is the hot path. A
-//! reply that is ready before an earlier one waits in the queue in encoded form. All pending
-//! replies are polled, so their commands run concurrently.
+//! reply that is ready before an earlier one waits in the queue in encoded form. All futures
+//! are polled, so their commands run concurrently. A ticket is polled only at the head of the queue.
 //!
 //! **Invariant.** Replies are sent in the order in which `write` and `push_pending` were called.
 
 use std::collections::VecDeque;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
-use bytes::BytesMut;
-use evenkeel_node::api::PendingReply;
+use bytes::{Buf, BytesMut};
+use evenkeel_node::api::{PendingReply, Ticket};
 use evenkeel_wire::reply::{Protocol, Reply, write_error};
 use smallvec::SmallVec;
 
@@ -50,8 +50,14 @@ pub(crate) struct CommandRecord {
     pub(crate) argument: SmallVec<[u8; 32]>,
 }
 
+/// Where a pending reply comes from.
+pub(crate) enum Source {
+    Future(PendingReply),
+    Ticket(Ticket),
+}
+
 struct Pending {
-    future: PendingReply,
+    source: Source,
     protocol: Protocol,
     /// The client has disabled the reply with `CLIENT REPLY`.
     suppressed: bool,
@@ -59,6 +65,9 @@ struct Pending {
 }
 
 enum Entry {
+    /// This many bytes of `Replies::waiting`.
+    Waiting(usize),
+    /// A reply that has been pending.
     Ready(BytesMut),
     Pending(Pending),
     /// The earlier commands were read together.
@@ -71,9 +80,11 @@ pub(crate) struct Replies {
     full: FullBuffers,
     output: BytesMut,
     queue: VecDeque<Entry>,
-    /// An empty buffer for the next `Entry::Ready`.
-    spare: BytesMut,
+    /// The replies that were ready at once, but follow a pending one.
+    waiting: BytesMut,
     pending_count: usize,
+    /// The number of pending replies that are futures.
+    future_count: usize,
     pending_size: usize,
     ready_size: usize,
     /// `output` has all replies to some batch.
@@ -91,6 +102,43 @@ struct FullBuffers {
     buffers: VecDeque<BytesMut>,
     size: usize,
     capacity: usize,
+}
+
+impl Pending {
+    /// Appends the reply to `output` once it is ready.
+    #[inline]
+    fn poll(
+        &mut self,
+        context: &mut Context<'_>,
+        size_max: usize,
+        output: &mut BytesMut,
+        on_complete: &mut impl FnMut(&CommandRecord, &[u8]),
+    ) -> Poll<()> {
+        let start = output.len();
+        let reply = match &mut self.source {
+            Source::Future(future) => Some(ready!(future.as_mut().poll(context))),
+            Source::Ticket(ticket) => ready!(ticket.poll_into(context, self.protocol, output)),
+        };
+        if let Some(reply) = reply {
+            encode(&reply, self.protocol, size_max, output);
+        }
+        self.finish(output, start, on_complete);
+        Poll::Ready(())
+    }
+
+    /// Reports the reply that begins at `start`, and removes it if it is suppressed.
+    #[inline]
+    fn finish(
+        &self,
+        output: &mut BytesMut,
+        start: usize,
+        on_complete: &mut impl FnMut(&CommandRecord, &[u8]),
+    ) {
+        on_complete(&self.record, &output[start..]);
+        if self.suppressed {
+            output.truncate(start);
+        }
+    }
 }
 
 impl FullBuffers {
@@ -118,47 +166,41 @@ impl Replies {
     #[inline]
     pub(crate) fn write<R>(&mut self, encode: impl FnOnce(&mut BytesMut) -> R) -> R {
         self.full.take_if_full(&mut self.output);
-        if self.queue.is_empty() { encode(&mut self.output) } else { self.write_queued(encode) }
-    }
+        let is_first = self.queue.is_empty();
+        let waiting_size = self.waiting.len();
+        let result = encode(if is_first { &mut self.output } else { &mut self.waiting });
 
-    #[inline(never)]
-    fn write_queued<R>(&mut self, encode: impl FnOnce(&mut BytesMut) -> R) -> R {
-        if !matches!(self.queue.back(), Some(Entry::Ready(_))) {
-            self.spare.reserve(QUEUED_CAPACITY);
-            self.queue.push_back(Entry::Ready(std::mem::take(&mut self.spare)));
+        assert!(waiting_size <= self.waiting.len(), "`encode` must only append");
+        if waiting_size < self.waiting.len() {
+            self.push_waiting(self.waiting.len() - waiting_size);
         }
-        let Some(Entry::Ready(buffer)) = self.queue.back_mut() else {
-            unreachable!("the last entry is `Ready`")
-        };
-        let size_before = buffer.len();
-        let result = encode(buffer);
-        assert!(size_before <= buffer.len(), "`encode` must only append");
-        self.ready_size += buffer.len() - size_before;
         result
     }
 
+    fn push_waiting(&mut self, size: usize) {
+        match self.queue.back_mut() {
+            Some(Entry::Waiting(earlier_size)) => *earlier_size += size,
+            _ => self.queue.push_back(Entry::Waiting(size)),
+        }
+    }
+
     /// Reserves the next position in the queue for a reply that is not ready yet.
+    #[inline]
     pub(crate) fn push_pending(
         &mut self,
-        future: PendingReply,
+        source: Source,
         protocol: Protocol,
         suppressed: bool,
         record: CommandRecord,
     ) {
-        // The caller has tried `write` first.
-        if matches!(self.queue.back(), Some(Entry::Ready(buffer)) if buffer.is_empty())
-            && let Some(Entry::Ready(buffer)) = self.queue.pop_back()
-            && buffer.capacity() <= QUEUED_CAPACITY
-        {
-            self.spare = buffer;
-        }
         self.has_unpolled = true;
         self.pending_count += 1;
+        self.future_count += usize::from(matches!(source, Source::Future(_)));
         self.pending_size += record.size;
-        self.queue.push_back(Entry::Pending(Pending { future, protocol, suppressed, record }));
+        self.queue.push_back(Entry::Pending(Pending { source, protocol, suppressed, record }));
     }
 
-    /// Polls all pending replies and returns true if any completed. Calls `on_complete` with each
+    /// Polls the pending replies and returns true if any completed. Calls `on_complete` with each
     /// encoded reply, even if the reply is suppressed. A reply larger than `size_max` is replaced
     /// with an error.
     pub(crate) fn poll(
@@ -172,44 +214,63 @@ impl Replies {
         }
         self.has_unpolled = false;
         let pending_before = self.pending_count;
-        // Replies at the head of the queue are encoded directly into `output`.
+
+        self.poll_head(context, size_max, &mut on_complete);
+        if self.future_count != 0 {
+            self.poll_later_futures(context, size_max, &mut on_complete);
+        }
+        self.pending_count != pending_before
+    }
+
+    /// Moves replies from the head of the queue to `output`.
+    fn poll_head(
+        &mut self,
+        context: &mut Context<'_>,
+        size_max: usize,
+        on_complete: &mut impl FnMut(&CommandRecord, &[u8]),
+    ) {
         while let Some(front) = self.queue.front_mut() {
             self.full.take_if_full(&mut self.output);
             match front {
                 Entry::BatchEnd => self.has_whole_batch = !self.output.is_empty(),
+                Entry::Waiting(size) => append_front(&mut self.output, &mut self.waiting, *size),
                 Entry::Ready(buffer) => {
                     self.ready_size -= buffer.len();
                     append(&mut self.output, buffer);
                 }
                 Entry::Pending(pending) => {
-                    let Poll::Ready(reply) = pending.future.as_mut().poll(context) else { break };
-                    self.pending_count -= 1;
-                    self.pending_size -= pending.record.size;
-                    let size_before = self.output.len();
-                    encode(&reply, pending.protocol, size_max, &mut self.output);
-                    on_complete(&pending.record, &self.output[size_before..]);
-                    if pending.suppressed {
-                        self.output.truncate(size_before);
+                    if pending.poll(context, size_max, &mut self.output, on_complete).is_pending() {
+                        return;
                     }
+                    self.pending_count -= 1;
+                    self.future_count -= usize::from(matches!(pending.source, Source::Future(_)));
+                    self.pending_size -= pending.record.size;
                 }
             }
             self.queue.pop_front();
         }
+    }
+
+    fn poll_later_futures(
+        &mut self,
+        context: &mut Context<'_>,
+        size_max: usize,
+        on_complete: &mut impl FnMut(&CommandRecord, &[u8]),
+    ) {
         for entry in self.queue.iter_mut().skip(1) {
             let Entry::Pending(pending) = entry else { continue };
-            let Poll::Ready(reply) = pending.future.as_mut().poll(context) else { continue };
+            let Source::Future(future) = &mut pending.source else { continue };
+            let Poll::Ready(reply) = future.as_mut().poll(context) else { continue };
             self.pending_count -= 1;
+            self.future_count -= 1;
             self.pending_size -= pending.record.size;
+
             let mut buffer = BytesMut::with_capacity(QUEUED_CAPACITY);
             encode(&reply, pending.protocol, size_max, &mut buffer);
-            on_complete(&pending.record, &buffer);
-            if pending.suppressed {
-                buffer.clear();
-            }
+            pending.finish(&mut buffer, 0, on_complete);
             self.ready_size += buffer.len();
             *entry = Entry::Ready(buffer);
         }
-        self.pending_count != pending_before
     }
 
     /// Returns whether some pending reply has no waker yet.
@@ -226,7 +287,8 @@ impl Replies {
     #[inline]
     pub(crate) fn end_batch(&mut self) {
         self.is_batch_paused = false;
-        match self.queue.iter().rfind(|entry| !matches!(entry, Entry::Ready(_))) {
+        match self.queue.iter().rfind(|entry| !matches!(entry, Entry::Waiting(_) | Entry::Ready(_)))
+        {
             None => self.has_whole_batch = self.has_output(),
             Some(Entry::Pending(_)) => self.queue.push_back(Entry::BatchEnd),
             Some(_) => (),
@@ -254,13 +316,13 @@ impl Replies {
 
     /// Returns the size of all encoded replies, whether sendable or queued after a pending reply.
     pub(crate) fn size(&self) -> usize {
-        self.full.size + self.output.len() + self.ready_size
+        self.full.size + self.output.len() + self.waiting.len() + self.ready_size
     }
 
     /// Returns the memory that those replies occupy, in bytes.
     pub(crate) fn allocated_size(&self) -> usize {
         let output = if self.output.is_empty() { 0 } else { self.output.capacity() };
-        self.full.capacity + output + self.ready_size
+        self.full.capacity + output + self.waiting.len() + self.ready_size
     }
 
     /// Returns the number of commands in flight.
@@ -314,6 +376,20 @@ fn append(output: &mut BytesMut, more: &mut BytesMut) {
         std::mem::swap(output, more);
     } else {
         output.extend_from_slice(more);
+    }
+}
+
+/// Moves the first `size` bytes of `more` to `output`. A large buffer is freed with its last bytes.
+#[inline]
+fn append_front(output: &mut BytesMut, more: &mut BytesMut, size: usize) {
+    if MOVED_SIZE_MIN <= size && size == more.len() {
+        return append(output, &mut std::mem::take(more));
+    }
+
+    output.extend_from_slice(&more[..size]);
+    more.advance(size);
+    if more.is_empty() && more.try_reclaim(MOVED_SIZE_MIN) {
+        *more = BytesMut::new();
     }
 }
 

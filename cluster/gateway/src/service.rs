@@ -13,7 +13,8 @@ use bytes::{Bytes, BytesMut};
 use evenkeel_node::api::{
     Condition, Execution, Hint, KEYSPACE_DEFAULT, KEYSPACE_NAMES, KeyspaceChange, KeyspaceInfo,
     MemoryUsage, Mode, MultiMasterStatus, NodeStatus, Operated, Operation, PipelineOrder,
-    RepairReport, ShardState, SnapshotBegun, SummarySource, Topology, VersionedCommand, Watched,
+    RepairReport, ShardState, SnapshotBegun, Started, SummarySource, Topology, VersionedCommand,
+    Watched,
 };
 use evenkeel_node::command::{Invocation, Statement};
 use evenkeel_node::node::Node;
@@ -102,7 +103,7 @@ pub trait Service: 'static {
     ) -> Execution;
 
     /// Starts a data command that is bound to its row. The gateway calls only this method and the
-    /// next three for data commands; by default they call those above.
+    /// next four for data commands; by default they call those above.
     #[doc(hidden)]
     fn start_command(
         self: &Rc<Self>,
@@ -115,6 +116,17 @@ pub trait Service: 'static {
             (_, Some(node)) => node.invoke(keyspace, command, order),
             (Err(error), None) => Execution::Done(Reply::error(error.to_string())),
         }
+    }
+
+    /// Like `start_command`, but the command may get a ticket instead of a future.
+    #[doc(hidden)]
+    fn start_in_slice(
+        self: &Rc<Self>,
+        keyspace: u8,
+        call: Call<'_>,
+        order: &PipelineOrder,
+    ) -> Started {
+        self.start_command(keyspace, call, order).into()
     }
 
     #[doc(hidden)]

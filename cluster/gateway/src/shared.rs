@@ -9,7 +9,7 @@ use evenkeel_node::api::{KeyspaceInfo, Topology};
 use evenkeel_runtime::clock;
 use evenkeel_runtime::io_threads::IoThreads;
 use evenkeel_wire::reply::Protocol;
-use evenkeel_wire::table::{FLAG_BLOCKING, Spec};
+use evenkeel_wire::table::Spec;
 
 use self::push::PushState;
 use self::traffic::TrafficState;
@@ -23,7 +23,6 @@ use crate::metrics::{Metrics, resp};
 use crate::prefetch::PrefetchBatch;
 use crate::process::Usage;
 use crate::protocol::FrontEnd;
-use crate::replies::CommandRecord;
 use crate::script_cache::ScriptCache;
 use crate::security::{Security, SecurityOptions};
 use crate::sentinel::Sentinel;
@@ -46,7 +45,7 @@ pub(crate) struct Shared<S> {
     pub(crate) metrics: Metrics,
     pub(crate) requests: RequestMetrics,
     /// The description of each entry in `metrics.commands`.
-    command_specs: Vec<Spec>,
+    pub(crate) command_specs: Vec<Spec>,
     /// The name of each entry in `metrics.commands`. The last entry counts unknown commands.
     pub(crate) command_names: Vec<&'static str>,
     /// The class of each entry in `metrics.commands`.
@@ -248,36 +247,6 @@ impl<S: Service> Shared<S> {
             address: client.address,
             name: client.name.borrow().clone(),
         });
-    }
-
-    /// Updates the metrics and the slow log when a pending command completes.
-    pub(crate) fn record_completion(
-        &self,
-        record: &CommandRecord,
-        encoded: &[u8],
-        now_us: u64,
-        client: &Client,
-    ) {
-        // The time for which a queue is empty is no latency.
-        let spec = &self.command_specs[record.command];
-        let is_blocking_pop = spec.has(FLAG_BLOCKING) && spec.has_keys();
-        let duration_us =
-            if is_blocking_pop { 0 } else { now_us.saturating_sub(record.started_us) };
-        self.record_calls(record.command, record.keyspace, 1, duration_us);
-        self.count_if_error(record.command, record.keyspace, encoded);
-        self.metrics.commands_pending.subtract(1);
-        self.metrics.pending_bytes.subtract(record.size as u64);
-        if self.is_slow(duration_us) && self.command_names[record.command] != "wait" {
-            let name = Bytes::from(self.command_names[record.command]);
-            let mut arguments = vec![name, Bytes::copy_from_slice(&record.argument)];
-            arguments.truncate(record.argument_count);
-            self.record_slow(
-                duration_us,
-                arguments,
-                record.argument_count.saturating_sub(2),
-                client,
-            );
-        }
     }
 
     /// Samples the rates and disconnects clients that have been idle or stalled for too long.

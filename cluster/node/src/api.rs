@@ -30,6 +30,8 @@ pub use crate::diagnostics::status::{
 };
 pub use crate::request::pipeline::PipelineOrder;
 #[doc(hidden)]
+pub use crate::request::slice::Ticket;
+#[doc(hidden)]
 pub use evenkeel_core::placement::catalog::VERSION_BULK_WORK;
 pub use evenkeel_core::placement::domains::Colocation;
 pub use evenkeel_core::placement::slots;
@@ -72,6 +74,35 @@ impl Execution {
         match self {
             Execution::Done(reply) => reply,
             Execution::Pending(reply) => reply.await,
+        }
+    }
+}
+
+/// Like `Execution`, for a caller that can do without a future for each command.
+#[doc(hidden)]
+pub enum Started {
+    Done(Reply),
+    Pending(PendingReply),
+    Sliced(Ticket),
+}
+
+impl From<Execution> for Started {
+    #[inline]
+    fn from(execution: Execution) -> Started {
+        match execution {
+            Execution::Done(reply) => Started::Done(reply),
+            Execution::Pending(reply) => Started::Pending(reply),
+        }
+    }
+}
+
+impl From<Started> for Execution {
+    #[inline]
+    fn from(started: Started) -> Execution {
+        match started {
+            Started::Done(reply) => Execution::Done(reply),
+            Started::Pending(reply) => Execution::Pending(reply),
+            Started::Sliced(ticket) => Execution::Pending(Box::pin(ticket)),
         }
     }
 }

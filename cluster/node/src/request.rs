@@ -2,7 +2,8 @@
 //!
 //! | module | responsibility |
 //! | --- | --- |
-//! | `pipeline` | keeps the commands of a connection in order, and holds those in flight in slices |
+//! | `pipeline` | keeps the commands of a connection in order |
+//! | `slice` | holds the requests and replies of a connection's commands in flight |
 //! | `split`, `retry` | divide a command by shard, and get each part served |
 //! | `coordination` | queues and evaluates transactions across shards |
 //! | `all_keys` | runs the reads that cover a whole keyspace |
@@ -11,4 +12,5 @@ pub(crate) mod all_keys;
 pub(crate) mod coordination;
 pub(crate) mod pipeline;
 pub(crate) mod retry;
+pub(crate) mod slice;
 pub(crate) mod split;

@@ -3,6 +3,7 @@
 //!
 //! Up to sixteen arguments are stored inline. Longer lists allocate.
 
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::fmt;
 
@@ -29,7 +30,10 @@ enum Source<'a> {
     Slices(&'a [&'a [u8]]),
 }
 
-/// The `(start, end)` offsets of each argument in the source.
+/// The start and the end of an argument.
+type Offsets = (u32, u32);
+
+/// The offsets of each argument in the source.
 #[derive(Debug, Clone)]
 pub(crate) struct Ranges {
     inline: [(u32, u32); ARGUMENT_COUNT_INLINE],
@@ -180,11 +184,55 @@ impl<'a> List<'a> {
     /// Copies the arguments into one shared allocation.
     #[doc(hidden)]
     pub fn to_bytes(self) -> Vec<Bytes> {
-        let size = self.iter().map(<[u8]>::len).sum();
-        let mut bytes = Vec::with_capacity(size);
-        self.iter().for_each(|argument| bytes.extend_from_slice(argument));
+        if let Some((buffer, ranges @ [(first, _), .., (_, last)])) = self.ranges() {
+            // The few bytes of framing between the arguments cost less than a copy of each.
+            let bytes =
+                Bytes::from_owner(Box::<[u8]>::from(&buffer[*first as usize..*last as usize]));
+            let slice = |(start, end): &(u32, u32)| {
+                bytes.slice((start - first) as usize..(end - first) as usize)
+            };
+            return ranges.iter().map(slice).collect();
+        }
+
+        let mut bytes = Vec::with_capacity(self.size());
+        self.for_each(|argument| bytes.extend_from_slice(argument));
         let mut bytes = Bytes::from(bytes);
         self.iter().map(|argument| bytes.split_to(argument.len())).collect()
+    }
+
+    /// Returns the size of all arguments, in bytes.
+    #[doc(hidden)]
+    #[inline]
+    pub fn size(self) -> usize {
+        match self.ranges() {
+            Some((_, ranges)) => ranges.iter().map(|(start, end)| (end - start) as usize).sum(),
+            None => self.iter().map(<[u8]>::len).sum(),
+        }
+    }
+
+    /// Like `iter().for_each`, but faster.
+    #[doc(hidden)]
+    #[inline]
+    pub fn for_each(self, mut visit: impl FnMut(&'a [u8])) {
+        match self.ranges() {
+            Some((buffer, ranges)) => {
+                ranges
+                    .iter()
+                    .for_each(|(start, end)| visit(&buffer[*start as usize..*end as usize]));
+            }
+            None => self.iter().for_each(visit),
+        }
+    }
+
+    /// Returns the receive buffer and the offsets of the arguments in it, if they are all stored inline.
+    #[inline]
+    fn ranges(self) -> Option<(&'a [u8], &'a [Offsets])> {
+        let ListSource::Arguments(Arguments { source: Source::Buffer(buffer), ranges }) =
+            self.source
+        else {
+            return None;
+        };
+        Some((buffer, ranges.inline.get(self.first as usize..self.end as usize)?))
     }
 
     /// Returns the number of arguments in the list.

@@ -134,6 +134,9 @@ pub const VERSION_RELAYS: u32 = 6;
 /// The first cluster version whose save files record how long the stop took.
 #[doc(hidden)]
 pub const VERSION_SAVE_TRAILER: u32 = 6;
+/// The first cluster version whose leaders serve `GET`s that arrive in the frames of primary-replica requests.
+#[doc(hidden)]
+pub const VERSION_SLICED_READS: u32 = 6;
 /// The highest cluster version that this release supports.
 pub const VERSION_SUPPORTED: u32 = 6;
 

@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use evenkeel_node::api::{Execution, PendingReply};
+use evenkeel_node::api::{Execution, PendingReply, Started, Ticket};
 use evenkeel_node::command::{AllKeys, BlockingPop, Invocation, OwnedInvocation, STRING_SIZE_MAX};
 use evenkeel_wire::arguments::Arguments;
 use evenkeel_wire::reply::Protocol;
@@ -13,11 +13,31 @@ use super::exec::Exec;
 use super::{CommandContext, Outcome, blocking, redis_port, tracking};
 use crate::service::Service;
 
-/// Starts a command outside a transaction.
+/// A data command that has started.
+pub(crate) enum DataOutcome {
+    Sliced { ticket: Ticket, reply_size: usize },
+    Other(Outcome),
+}
+
+/// Like `start_in_slice`, with a future for any pending reply.
 pub(crate) fn start<S: Service>(
     ctx: &mut CommandContext<'_, S>,
     command: &Invocation<'_>,
 ) -> Outcome {
+    match start_in_slice(ctx, command) {
+        DataOutcome::Sliced { ticket, reply_size } => {
+            Outcome::Pending { reply: Box::pin(ticket), reply_size }
+        }
+        DataOutcome::Other(outcome) => outcome,
+    }
+}
+
+/// Starts a command outside a transaction.
+#[inline]
+pub(crate) fn start_in_slice<S: Service>(
+    ctx: &mut CommandContext<'_, S>,
+    command: &Invocation<'_>,
+) -> DataOutcome {
     let (service, keyspace) = (&ctx.shared.service, ctx.session.keyspace);
     let mut delayed = None;
     if command.is_on_collections()
@@ -25,20 +45,21 @@ pub(crate) fn start<S: Service>(
         && let Some(node) = service.node()
     {
         if let Some(pop) = BlockingPop::new(command) {
-            return blocking::start(ctx, node, pop, command);
+            return DataOutcome::Other(blocking::start(ctx, node, pop, command));
         }
-        delayed = blocking::read_after_pops(ctx, &node, command).map(Execution::Pending);
+        delayed = blocking::read_after_pops(ctx, &node, command).map(Started::Pending);
     } else if command.may_await_fill()
         && let Some(node) = service.node()
     {
-        delayed = Some(Execution::Pending(blocking::await_fill(ctx, node, command)));
+        delayed = Some(Started::Pending(blocking::await_fill(ctx, node, command)));
     } else if let Some(AllKeys::FlushAll) = command.over_all_keys() {
         ctx.session.is_barrier_pending = true;
         if let Some(outcome) = redis_port::flush_all(ctx) {
-            return outcome;
+            return DataOutcome::Other(outcome);
         }
     }
-    let (call, row) = ((command, ctx.arguments), command.row);
+
+    let call = (command, ctx.arguments);
     if command.has_key_patterns()
         || tracking::origin(ctx).is_some()
             && command.is_write()
@@ -48,14 +69,33 @@ pub(crate) fn start<S: Service>(
     {
         let mut exec = Exec::default();
         exec.add_data(ctx, command.into_owned());
-        return exec.start_single(ctx, service.estimate_reply(keyspace, call));
+        return DataOutcome::Other(exec.start_single(ctx, service.estimate_reply(keyspace, call)));
     }
-    let mut execution =
-        delayed.unwrap_or_else(|| service.start_command(keyspace, call, &ctx.session.order));
+
+    let adapts = command.is_on_collections() && ctx.session.protocol == Protocol::Resp3;
+    match delayed.unwrap_or_else(|| service.start_in_slice(keyspace, call, &ctx.session.order)) {
+        Started::Sliced(ticket) if !adapts && !command.is_transfer() => {
+            DataOutcome::Sliced { ticket, reply_size: service.estimate_reply(keyspace, call) }
+        }
+        started => DataOutcome::Other(to_outcome(ctx, command, started.into(), adapts)),
+    }
+}
+
+/// With `adapts`, the reply takes the form that it has in RESP3.
+#[inline]
+fn to_outcome<S: Service>(
+    ctx: &mut CommandContext<'_, S>,
+    command: &Invocation<'_>,
+    mut execution: Execution,
+    adapts: bool,
+) -> Outcome {
+    let service = &ctx.shared.service;
+    let keyspace = ctx.session.keyspace;
+    let row = command.row;
     if command.over_all_keys().is_some() {
         execution = filter_keys(ctx.shared, ctx.client, keyspace, command, execution);
     }
-    let adapts = command.is_on_collections() && ctx.session.protocol == Protocol::Resp3;
+
     match execution {
         Execution::Done(reply) if adapts => row.reply_for_resp3(reply).into(),
         Execution::Done(reply) => reply.into(),
@@ -66,7 +106,8 @@ pub(crate) fn start<S: Service>(
             if adapts {
                 reply = Box::pin(reply.map(|reply| row.reply_for_resp3(reply)));
             }
-            Outcome::Pending { reply, reply_size: service.estimate_reply(keyspace, call) }
+            let reply_size = service.estimate_reply(keyspace, (command, ctx.arguments));
+            Outcome::Pending { reply, reply_size }
         }
     }
 }

@@ -2,7 +2,6 @@
 //! handles it in the gateway.
 
 use bytes::BytesMut;
-use evenkeel_node::api::PendingReply;
 use evenkeel_node::command::{Invocation, REPLY_SIZE_MAX};
 use evenkeel_runtime::clock;
 use evenkeel_wire::arguments::Arguments;
@@ -12,12 +11,13 @@ use evenkeel_wire::reply::{Reply, write_error};
 use smallvec::SmallVec;
 
 use super::Connection;
+use crate::commands::data::DataOutcome;
 use crate::commands::registry::{InMulti, Parsed, Row};
 use crate::commands::{
     CommandContext, Outcome, access, data, redis_port, scripts, traffic, transaction,
 };
 use crate::limits::{ARGUMENT_OVERHEAD, Limits, SLOWLOG_ARGUMENT_SIZE_MAX, WATCH_OVERHEAD};
-use crate::replies::{CommandRecord, encode};
+use crate::replies::{CommandRecord, Source, encode};
 use crate::service::{ReplyWriter, Service};
 use crate::session::{Mute, Order, Session};
 use crate::slowlog;
@@ -260,10 +260,13 @@ impl<S: Service> Connection<S> {
             self.finish_reply(request, size_before, output);
             is_done
         });
-        is_done || {
-            let outcome = data::start(&mut self.command_context(session, request), command);
-            self.reply(session, outcome, request)
-        }
+        is_done
+            || match data::start_in_slice(&mut self.command_context(session, request), command) {
+                DataOutcome::Sliced { ticket, reply_size } => {
+                    self.defer_reply(session, Source::Ticket(ticket), reply_size, request)
+                }
+                DataOutcome::Other(outcome) => self.reply(session, outcome, request),
+            }
     }
 
     /// Counts the reply just written if it is an error, and removes it if replies are suppressed.
@@ -277,15 +280,16 @@ impl<S: Service> Connection<S> {
 
     /// Queues a pending reply with the estimated size `reply_size`. Always returns false, because
     /// the command has not completed.
+    #[inline]
     fn defer_reply(
         &self,
         session: &Session,
-        pending: PendingReply,
+        source: Source,
         reply_size: usize,
         request: &Request<'_>,
     ) -> bool {
         let argument = request.arguments.get(1).unwrap_or_default();
-        let size = request.size + reply_size;
+        let size = request.size + reply_size.min(REPLY_SIZE_MAX);
         let record = CommandRecord {
             command: request.number,
             keyspace: request.keyspace,
@@ -297,7 +301,7 @@ impl<S: Service> Connection<S> {
             ),
         };
         let mut replies = self.replies.borrow_mut();
-        replies.push_pending(pending, session.protocol, request.suppressed, record);
+        replies.push_pending(source, session.protocol, request.suppressed, record);
         self.client.pending_count.set(replies.pending_count());
         self.shared.metrics.commands_pending.add(1);
         self.shared.metrics.pending_bytes.add(size as u64);
@@ -362,10 +366,15 @@ impl<S: Service> Connection<S> {
                 self.replies.borrow_mut().write(|output| output.extend_from_slice(&encoded));
             }
             Outcome::Pending { reply, reply_size } => {
-                return self.defer_reply(session, reply, reply_size.min(REPLY_SIZE_MAX), request);
+                return self.defer_reply(session, Source::Future(reply), reply_size, request);
             }
             Outcome::Hold(until) => {
-                self.defer_reply(session, until, 0, &Request { suppressed: true, ..*request });
+                self.defer_reply(
+                    session,
+                    Source::Future(until),
+                    0,
+                    &Request { suppressed: true, ..*request },
+                );
                 self.write_pushes(|_| true);
                 return false;
             }

@@ -17,7 +17,7 @@ fn push_pending(replies: &mut Replies, suppressed: bool) -> oneshot::Sender<Repl
         argument_count: 1,
         argument: SmallVec::new(),
     };
-    replies.push_pending(future, Protocol::Resp2, suppressed, record);
+    replies.push_pending(Source::Future(future), Protocol::Resp2, suppressed, record);
     sender
 }
 

@@ -185,6 +185,7 @@ impl LocalCache {
     /// if the caller must use `execute_command`.
     pub(crate) fn cache_get<T>(
         &self,
+        slot: u16,
         key: &[u8],
         order: &PipelineOrder,
         take: impl FnOnce(Option<&[u8]>) -> T,
@@ -193,7 +194,7 @@ impl LocalCache {
         if self.disk_tier.blocks_read(order) {
             return None;
         }
-        match get_unexpired(&self.context, &mut self.store_mut(), slots::slot(key), key)? {
+        match get_unexpired(&self.context, &mut self.store_mut(), slot, key)? {
             None if self.disk_tier.has(key) => None,
             value => Some(take(value)),
         }
@@ -201,13 +202,19 @@ impl LocalCache {
 
     /// Fast path for a `SET` without options. Returns `false` if nothing was written and the caller
     /// must use `execute_command`.
-    pub(crate) fn cache_set(&self, key: &[u8], value: &[u8], order: &PipelineOrder) -> bool {
+    pub(crate) fn cache_set(
+        &self,
+        slot: u16,
+        key: &[u8],
+        value: &[u8],
+        order: &PipelineOrder,
+    ) -> bool {
         self.discard_unconfirmed();
         let is_accepted = self.accepts(key, value) && !self.disk_tier.blocks_write(key, order);
         if is_accepted {
             self.disk_tier.record_change(key);
             self.end_leases([key]);
-            self.put(slots::slot(key), key, value, 0);
+            self.put(slot, key, value, 0);
         }
         is_accepted
     }
@@ -381,19 +388,27 @@ impl LocalCache {
     /// Returns the size of a key's value, 0 if the key is absent, or `None` if it may be on disk
     /// only. Of a large collection, only `count` elements are counted.
     pub(crate) fn value_size(&self, key: &[u8], count: Option<usize>) -> Option<usize> {
+        self.value_size_in_slot(slots::slot(key), key, count)
+    }
+
+    pub(crate) fn value_size_in_slot(
+        &self,
+        slot: u16,
+        key: &[u8],
+        count: Option<usize>,
+    ) -> Option<usize> {
         let size_of = |(found, value_type): (Found<'_>, ValueType)| match found.value {
             Value::Memory(root)
                 if value_type.has_chunks() && value_type != large_string::VALUE_TYPE =>
             {
                 let size =
                     count.and_then(|count| reply_size_max(root, count)).unwrap_or(VALUE_SIZE_MAX);
-                let table =
-                    self.store().table_of(slots::slot(key), key).map_or(0, ChunkTable::bytes);
+                let table = self.store().table_of(slot, key).map_or(0, ChunkTable::bytes);
                 size.min(table as usize).min(REPLY_SIZE_MAX)
             }
             _ => string_size(&found, value_type),
         };
-        let found = self.store().peek_typed(slots::slot(key), key).map(size_of);
+        let found = self.store().peek_typed(slot, key).map(size_of);
         found.or_else(|| (!self.disk_tier.has(key)).then_some(0))
     }
 
@@ -426,7 +441,7 @@ impl LocalCache {
         let store = &mut *self.store_mut();
         if let Some(key) = command.as_get()
             && fetched.is_empty()
-            && let Some(value) = get_unexpired(&self.context, store, slots::slot(key), key)
+            && let Some(value) = get_unexpired(&self.context, store, command.slot_of(key), key)
         {
             return value.map_or(Reply::Null, Reply::bulk);
         }

@@ -5,6 +5,7 @@ use std::borrow::Cow;
 
 use bytes::Bytes;
 use evenkeel_core::placement::catalog::VERSION_VALKEY_9;
+use evenkeel_core::placement::slots;
 use evenkeel_engine::limits::VALUE_SIZE_MAX;
 use evenkeel_wire::arguments::List;
 use evenkeel_wire::command::{CommandError, OwnedCommand, options};
@@ -34,6 +35,8 @@ pub struct Invocation<'a> {
     /// They start with the name.
     pub arguments: List<'a>,
     properties: Properties,
+    /// The hash slot of `only_key`.
+    slot: Option<u16>,
 }
 
 /// An `Invocation` that outlives its receive buffer.
@@ -43,6 +46,7 @@ pub struct OwnedInvocation {
     row: &'static DataCommand,
     command: OwnedCommand,
     properties: Properties,
+    slot: Option<u16>,
 }
 
 impl<'a> Invocation<'a> {
@@ -61,10 +65,13 @@ impl<'a> Invocation<'a> {
         if !spec.takes(count) || spec.keys.step == 2 && count.is_multiple_of(2) {
             return Err(CommandError::ArgumentCount { name: spec.name.into() });
         }
-        let mut command = Invocation { row, arguments, properties: row.properties };
-        if let Some(key) = command.keys().find(|key| KEY_SIZE_MAX < key.len()) {
-            return Err(CommandError::KeySize { size: key.len() });
+
+        let mut command = Invocation { row, arguments, properties: row.properties, slot: None };
+        match command.only_key() {
+            Some(key) => command.slot = Some(slots::slot(check_key(key)?)),
+            None => command.find_keys().try_for_each(|key| check_key(key).map(drop))?,
         }
+
         match (row.check, row.action) {
             (Some(check), _) => command.properties |= check(arguments.skip(1))?,
             (_, Action::OnAllKeys(read)) => read(arguments.skip(1)).map(drop)?,
@@ -75,12 +82,13 @@ impl<'a> Invocation<'a> {
 
     /// Copies the arguments.
     pub fn into_owned(self) -> OwnedInvocation {
-        self.with_arguments(OwnedCommand { arguments: self.arguments.to_bytes() })
+        let command = OwnedCommand { arguments: self.arguments.to_bytes() };
+        OwnedInvocation { row: self.row, command, properties: self.properties, slot: self.slot }
     }
 
     /// Returns the command with other arguments, which must be valid and have the same options.
     pub(crate) fn with_arguments(&self, command: OwnedCommand) -> OwnedInvocation {
-        OwnedInvocation { row: self.row, command, properties: self.properties }
+        OwnedInvocation::of_parts(self.row, command, self.properties)
     }
 
     /// Returns whether the command has any of these properties.
@@ -154,6 +162,28 @@ impl<'a> Invocation<'a> {
         let mut only = self.only_key();
         let mut all = if only.is_some() { None } else { Some(self.find_keys()) };
         std::iter::from_fn(move || only.take().or_else(|| all.as_mut()?.next()))
+    }
+
+    /// Returns the hash slot of a command that always has exactly one key.
+    #[inline]
+    pub(crate) fn only_slot(&self) -> Option<u16> {
+        self.slot
+    }
+
+    /// Returns the hash slot of one of the command's keys.
+    #[inline]
+    pub(crate) fn slot_of(&self, key: &[u8]) -> u16 {
+        debug_assert!(self.slot.is_none_or(|slot| slot == slots::slot(key)));
+        self.slot.unwrap_or_else(|| slots::slot(key))
+    }
+
+    /// Returns the key if there is exactly one.
+    #[inline]
+    pub(crate) fn single_key(&self) -> Option<&'a [u8]> {
+        self.only_key().or_else(|| {
+            let mut keys = self.find_keys();
+            keys.next().filter(|_| keys.next().is_none())
+        })
     }
 
     /// Returns the key of a command that always has exactly one.
@@ -239,9 +269,12 @@ impl<'a> Invocation<'a> {
     }
 
     /// Returns the error reply if the command would store a longer string.
+    #[inline]
     pub(crate) fn check_string_size(&self, max: usize) -> Option<Reply> {
-        let is_checked = self.row.kind.is_none() && self.is_write();
-        let size = is_checked.then(|| self.arguments.skip(2).iter().map(<[u8]>::len).max())??;
+        let mut size = 0;
+        if self.row.kind.is_none() && self.is_write() {
+            self.arguments.skip(2).for_each(|argument| size = size.max(argument.len()));
+        }
         (max < size)
             .then(|| Reply::error(format!("ERR value is {size} bytes, at most {max} are allowed")))
     }
@@ -289,9 +322,9 @@ impl OwnedInvocation {
         arguments: Vec<Bytes>,
     ) -> Result<OwnedInvocation, RequestError> {
         let checked = Invocation::new(row.ok_or_else(not_on_keys)?, List::of(&arguments));
-        let Invocation { row, properties, .. } =
+        let Invocation { row, properties, slot, .. } =
             checked.map_err(|error| RequestError::decode(error.to_string()))?;
-        Ok(OwnedInvocation { row, command: OwnedCommand { arguments }, properties })
+        Ok(OwnedInvocation { row, command: OwnedCommand { arguments }, properties, slot })
     }
 
     pub fn parse(arguments: Vec<Bytes>) -> Result<OwnedInvocation, RequestError> {
@@ -303,7 +336,17 @@ impl OwnedInvocation {
         let arguments = List::of(&command.arguments);
         let row = registry::find_for(arguments)?;
         let added = row.check.and_then(|check| check(arguments.skip(1)).ok());
-        Some(OwnedInvocation { row, command, properties: row.properties | added.unwrap_or(0) })
+        Some(OwnedInvocation::of_parts(row, command, row.properties | added.unwrap_or(0)))
+    }
+
+    fn of_parts(
+        row: &'static DataCommand,
+        command: OwnedCommand,
+        properties: Properties,
+    ) -> OwnedInvocation {
+        let mut owned = OwnedInvocation { row, command, properties, slot: None };
+        owned.slot = owned.borrowed().only_key().map(slots::slot);
+        owned
     }
 
     /// Builds a command of the node's own. Panics if it is invalid.
@@ -317,6 +360,7 @@ impl OwnedInvocation {
             row: self.row,
             arguments: List::of(self.arguments()),
             properties: self.properties,
+            slot: self.slot,
         }
     }
 
@@ -328,6 +372,11 @@ impl OwnedInvocation {
     pub(crate) fn share(&self, bytes: &[u8]) -> Bytes {
         self.command.share(bytes)
     }
+}
+
+#[inline]
+fn check_key(key: &[u8]) -> Result<&[u8], CommandError> {
+    if KEY_SIZE_MAX < key.len() { Err(CommandError::KeySize { size: key.len() }) } else { Ok(key) }
 }
 
 pub(crate) fn not_on_keys() -> RequestError {

@@ -3,7 +3,7 @@
 use evenkeel_core::placement::catalog::{
     VERSION_BULK_WORK, VERSION_COMPACT, VERSION_FOLDS, VERSION_INHERITED_EVICTION,
     VERSION_LARGE_VALUES, VERSION_ONE_FAILURE, VERSION_RUNS, VERSION_SAVE_TRAILER,
-    VERSION_SETTINGS, VERSION_WARM_RESTARTS,
+    VERSION_SETTINGS, VERSION_SLICED_READS, VERSION_WARM_RESTARTS,
 };
 
 /// A feature that needs a cluster version.
@@ -49,6 +49,8 @@ pub(crate) enum Feature {
     SaveTrailer,
     /// A request has the text of a script once, however often it calls the script.
     SharedScriptTexts,
+    /// The `GET`s for one leader share a frame.
+    SlicedReads,
     /// A table of subscriptions is sent in parts.
     SubscriptionsInParts,
     /// A key's leader queues the blocked clients of all nodes.
@@ -85,6 +87,7 @@ impl Feature {
             Feature::LargeValues => VERSION_LARGE_VALUES,
             Feature::Runs => VERSION_RUNS,
             Feature::SaveTrailer => VERSION_SAVE_TRAILER,
+            Feature::SlicedReads => VERSION_SLICED_READS,
             Feature::WarmRestarts => VERSION_WARM_RESTARTS,
         }
     }

@@ -42,6 +42,8 @@ pub(crate) fn decode(bytes: &[u8]) -> Reply {
         return Reply::OK;
     } else if bytes.is_empty() {
         return ErrorKind::ReplyLost.reply("");
+    } else if let Some(count) = count_of_oks(bytes) {
+        return Reply::Array(Vec::from_iter((0..count).map(|_| Reply::OK)));
     }
     // A script can return an error or a status of any size that its own node accepts.
     let limits = Limits { line_size_max: FRAME_BODY_SIZE_MAX, ..Limits::default() };
@@ -49,6 +51,19 @@ pub(crate) fn decode(bytes: &[u8]) -> Reply {
         Ok(Some((reply, _))) => reply,
         Ok(None) | Err(_) => ErrorKind::InvalidPeerReply.reply("a reply that cannot be decoded"),
     }
+}
+
+/// Recognizes the usual reply to a batch, which is a short array of `OK`.
+fn count_of_oks(bytes: &[u8]) -> Option<usize> {
+    let (count, items) = match bytes {
+        [b'*', ones @ b'0'..=b'9', b'\r', b'\n', items @ ..] => (ones - b'0', items),
+        [b'*', tens @ b'1'..=b'9', ones @ b'0'..=b'9', b'\r', b'\n', items @ ..] => {
+            (10 * (tens - b'0') + (ones - b'0'), items)
+        }
+        _ => return None,
+    };
+    let (oks, []) = items.as_chunks::<5>() else { return None };
+    (oks.len() == usize::from(count) && oks.iter().all(|ok| ok == OK)).then_some(oks.len())
 }
 
 #[cfg(test)]
@@ -60,6 +75,17 @@ mod tests {
         let text = "x".repeat(15 * 1024 * 1024);
         for reply in [Reply::bulk(&text), Reply::Simple(text.clone().into()), Reply::Error(text)] {
             assert!(decode(&encode(&reply)) == reply);
+        }
+    }
+
+    #[test]
+    fn an_array_keeps_its_items_whether_or_not_all_are_ok() {
+        for count in [0, 1, 9, 10, 99, 100] {
+            for last in [None, Some(Reply::Integer(10)), Some(Reply::Simple("NO".into()))] {
+                let reply =
+                    Reply::Array(std::iter::repeat_n(Reply::OK, count).chain(last).collect());
+                assert_eq!(decode(&encode(&reply)), reply);
+            }
         }
     }
 

@@ -3,13 +3,14 @@
 //! **Invariant.** Once an attempt at a write may have been executed, each later one names it. If none of them is
 //! answered, the client is told that the outcome is unknown.
 
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::time::Duration;
 
 use evenkeel_core::placement::catalog::ShardId;
 use evenkeel_core::planted::PlantedBug;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::error::ErrorKind;
+use evenkeel_wire::peer::primary_replica::{EncodedWork, Request};
 use evenkeel_wire::reply::Reply;
 use tokio::sync::oneshot;
 
@@ -27,6 +28,7 @@ use crate::config::ClusterMode;
 use crate::context::{Deadline, Outlook, Timeouts, now};
 use crate::request::pipeline::{Permit, PipelineOrder};
 use crate::request::retry::{self, Next, ShardCall};
+use crate::request::slice::Responder;
 use crate::request::split::{keyspace_dropped, stopping_error};
 
 /// Pause between two attempts. In its first `RECENT_US`, a large request pauses longer, so that it
@@ -62,6 +64,52 @@ pub(super) struct PrimaryCall {
     started_us: u64,
     /// The latest attempt ended while a lock still blocked it.
     was_locked: bool,
+}
+
+/// A forwarded command in its connection's slice. Only one that needs a second attempt pays for a `PrimaryCall` and
+/// a task.
+pub(super) struct SlicedCommand {
+    /// A strong reference would form a cycle through the requests in flight.
+    pub(super) calls: Weak<ShardCalls>,
+    pub(super) responder: Responder,
+    pub(super) order: PipelineOrder,
+    pub(super) permit: Permit,
+    pub(super) is_write: bool,
+    /// The epoch of the map by which it was routed.
+    pub(super) map_epoch: u64,
+    pub(super) deadline: Deadline,
+}
+
+impl SlicedCommand {
+    #[inline]
+    pub(super) fn record_write(&self, host: &Host, shard: ShardId) {
+        if self.is_write {
+            host.record_write(&self.order, shard, self.map_epoch);
+        }
+    }
+
+    /// Answers or repeats the command after its first attempt. Without a result, the outcome is unknown.
+    pub(super) fn finish(self, shard: ShardId, result: Option<Forwarded>) {
+        let Some(calls) = self.calls.upgrade() else { return };
+        let doubt = match result {
+            Some(Forwarded::Reply(reply)) => {
+                self.record_write(&calls.host, shard);
+                return self.responder.answer(reply);
+            }
+            None if self.is_write => return self.responder.answer(unanswered(true)),
+            Some(Forwarded::InDoubt(doubt)) => Some(doubt),
+            Some(Forwarded::Refused | Forwarded::Locked) | None => None,
+        };
+
+        let arguments = EncodedWork::arguments_of(&self.responder.request());
+        let work = Work::decode(Request { arguments, ..Request::default() });
+        let work = work.expect("the command was valid when it was encoded");
+        let work = ShardWork { shard, work, is_repeatable: !self.is_write, slot: None };
+        let permit = Some(self.permit).filter(|_| !PlantedBug::RepeatFreesSlot.is_planted());
+        let call =
+            PrimaryCall { doubt, ..PrimaryCall::new(&calls, work, Some(self.order), permit) };
+        drop(runtime::spawn(self.responder.answer_with(call.run(self.deadline))));
+    }
 }
 
 impl ShardWork {
@@ -114,11 +162,6 @@ impl PrimaryCall {
         }
         let (calls, started_us) = (Rc::clone(calls), now().0);
         PrimaryCall { calls, request, order, permit, doubt: None, started_us, was_locked: false }
-    }
-
-    /// Continues after a first attempt, which may have left a doubt.
-    pub(super) fn after(self, doubt: Option<Doubt>) -> PrimaryCall {
-        PrimaryCall { doubt, ..self }
     }
 
     #[expect(

@@ -7,22 +7,21 @@
 use std::rc::Rc;
 
 use evenkeel_core::consensus::ReplicaId;
-use evenkeel_core::placement::catalog::KeyspaceId;
-use evenkeel_wire::peer::primary_replica::EncodedWork;
+use evenkeel_core::placement::catalog::{KeyspaceId, ShardId};
 use evenkeel_wire::reply::Reply;
-use futures_util::future::OptionFuture;
 
 use super::across_shards::CacheCoordinator;
-use super::call::{PrimaryCall, ShardCalls, ShardWork, dropped};
-use super::forward::{Forwarded, PrimaryRoute, RemotePrimaries, RequestKind};
+use super::call::{PrimaryCall, ShardCalls, ShardWork, SlicedCommand, dropped};
+use super::forward::{PrimaryRoute, RemotePrimaries};
 use super::host::Host;
 use super::keyspace::Keyspace;
 use super::parts::merge;
 use super::primary::Executor;
-use super::replies::unanswered;
+use super::replies::Executed;
+use super::uncommitted::Recipient;
 use super::value_sizes::expect_values;
 use super::work::Work;
-use crate::api::Execution;
+use crate::api::{Execution, Started, Ticket};
 use crate::command::scatter::Plan;
 use crate::command::{Invocation, OwnedInvocation};
 use crate::context::{Feature, now};
@@ -43,42 +42,57 @@ pub(crate) struct Dispatcher {
 
 impl Dispatcher {
     /// Starts a data command.
+    #[inline]
     pub(crate) fn execute(
         self: &Rc<Self>,
         id: KeyspaceId,
         command: &Invocation<'_>,
         order: &PipelineOrder,
-    ) -> Execution {
-        let Some(keyspace) = self.host.keyspace(id) else { return Execution::Done(dropped()) };
+    ) -> Started {
+        let Some(keyspace) = self.host.keyspace(id) else { return Started::Done(dropped()) };
         if command.over_all_keys().is_some() {
-            return self.execute_on_all_keys(keyspace, command.into_owned(), order);
+            return self.execute_on_all_keys(keyspace, command.into_owned(), order).into();
         }
-        if let Some(error) = command
-            .check_string_size(string_size_max(self.host.context.supports(Feature::ChunkTables)))
-        {
-            return Execution::Done(error);
+        if command.is_write() {
+            let size_max = string_size_max(self.host.context.supports(Feature::ChunkTables));
+            if let Some(error) = command.check_string_size(size_max) {
+                return Started::Done(error);
+            }
+            expect_values(&keyspace, command);
         }
-        expect_values(&keyspace, command);
+
+        match command.only_slot() {
+            Some(slot) => self.execute_in_shard(&keyspace, Slots::One(slot), command, order),
+            None => self.divide_and_execute(id, &keyspace, command, order),
+        }
+    }
+
+    fn divide_and_execute(
+        self: &Rc<Self>,
+        id: KeyspaceId,
+        keyspace: &Keyspace,
+        command: &Invocation<'_>,
+        order: &PipelineOrder,
+    ) -> Started {
         let mode = self.host.context.config().mode;
         let shard_of = |slot| keyspace.shard_of(slot).shard.into();
         match split::divide(command, mode, || self.coordinates(), shard_of) {
-            Ok((slots, Division::One(_))) => {
-                self.execute_in_shard(&keyspace, slots, command, order)
-            }
+            Ok((slots, Division::One(_))) => self.execute_in_shard(keyspace, slots, command, order),
             Ok((slots, Division::Many(parts, plan))) => {
                 let entry = order.enter(Kind::Write, slots);
-                self.execute_in_parts(&keyspace, command, parts, plan, entry, order)
+                self.execute_in_parts(keyspace, command, parts, plan, entry, order).into()
             }
             Ok((slots, Division::Atomic)) => {
-                let (this, command) = (Rc::clone(self), command.into_owned());
-                let (entry, caller) =
-                    (order.enter(Kind::Write, slots), Caller::new(order).queued());
-                Execution::Pending(Box::pin(async move {
+                let this = Rc::clone(self);
+                let command = command.into_owned();
+                let entry = order.enter(Kind::Write, slots);
+                let caller = Caller::new(order).queued();
+                Started::Pending(Box::pin(async move {
                     let _permit = entry.permit().await;
                     this.run_command_atomically(id, command, caller).await
                 }))
             }
-            Err(error) => Execution::Done(error),
+            Err(error) => Started::Done(error),
         }
     }
 
@@ -109,83 +123,85 @@ impl Dispatcher {
     }
 
     /// Starts a command whose keys are in one shard.
-    #[inline]
     fn execute_in_shard(
         self: &Rc<Self>,
         keyspace: &Keyspace,
         slots: Slots,
         command: &Invocation<'_>,
         order: &PipelineOrder,
-    ) -> Execution {
-        let (slot, is_write) = (slots.as_slice()[0], command.is_write());
+    ) -> Started {
+        let slot = slots.as_slice()[0];
         let shard = keyspace.shard_of(slot);
-        if keyspace.is_primary(slot)
+        let is_primary = keyspace.is_primary(slot);
+        if is_primary
             && slots.as_slice().iter().all(|slot| order.write_may_run(*slot))
             && let Ok(executed) =
                 self.executor.execute_command(keyspace, shard, command, None, now())
         {
-            if is_write {
-                self.host.record_write(order, shard, self.host.map_epoch.get());
-            }
-            let keys = command.keys().map(|key| Subject::Key(key.into()));
-            self.host.observe_reply(keyspace, shard, keys, executed.awaits);
-            return self.calls.reply_when_committed(shard, executed);
+            return self.reply_when_committed(keyspace, shard, command, executed, order);
         }
-        let route = (!self.calls.redirects())
-            .then(|| self.host.route(shard, self.host.wakeup.round_time()))
-            .flatten();
-        match (order.enter(Kind::Write, slots), route) {
-            (Entry::Now(permit), Some(route)) => self.forward_now(
-                route,
-                EncodedWork::of_list(command.arguments),
-                is_write,
-                permit,
-                order,
-            ),
+
+        let may_forward = !is_primary && !self.calls.redirects() && self.remote.has_room();
+        let route = may_forward.then(|| self.host.route(shard, self.remote.round_time())).flatten();
+        let permit =
+            if let Slots::One(slot) = slots { order.enter_free_slot(slot, None) } else { None };
+        match (permit.map_or_else(|| order.enter(Kind::Write, slots), Entry::Now), route) {
+            (Entry::Now(permit), Some(route)) => {
+                Started::Sliced(self.forward(route, command, permit, order))
+            }
             (entry, _) => {
                 let work = Work::Command(command.into_owned());
-                self.start(
-                    ShardWork { shard, work, is_repeatable: !is_write, slot: Some(slot) },
-                    entry,
-                    order,
-                )
+                let work =
+                    ShardWork { shard, work, is_repeatable: !command.is_write(), slot: Some(slot) };
+                self.start(work, entry, order).into()
             }
         }
     }
 
-    /// Makes the first attempt of `call` at once. Only a command that needs another one pays for a
-    /// `PrimaryCall` and the large future of the retry loop.
+    /// Finishes a command that this node has executed.
     #[inline]
-    fn forward_now(
-        self: &Rc<Self>,
+    fn reply_when_committed(
+        &self,
+        keyspace: &Keyspace,
+        shard: ShardId,
+        command: &Invocation<'_>,
+        executed: Executed,
+        order: &PipelineOrder,
+    ) -> Started {
+        if command.is_write() {
+            self.host.record_write(order, shard, self.host.map_epoch.get());
+        }
+        let keys = command.keys().map(|key| Subject::Key(key.into()));
+        self.host.observe_reply(keyspace, shard, keys, executed.awaits);
+        if executed.awaits.is_none() {
+            return Started::Done(executed.reply);
+        }
+
+        let (ticket, responder) = order.add_to_slice(None);
+        self.host.replies.hold(shard, executed, Recipient::Sliced(responder));
+        Started::Sliced(ticket)
+    }
+
+    #[inline]
+    fn forward(
+        &self,
         route: PrimaryRoute,
-        work: EncodedWork,
-        is_write: bool,
+        command: &Invocation<'_>,
         permit: Permit,
         order: &PipelineOrder,
-    ) -> Execution {
-        let deadline = self.host.context.timeouts().start_at(self.host.wakeup.round_time().0, None);
-        let result = self.remote.send(route, &work, RequestKind::of(is_write), deadline);
-        let (this, order) = (Rc::clone(self), order.clone());
-        let (shard, map_epoch) = (route.shard, self.host.map_epoch.get());
-        Execution::Pending(Box::pin(async move {
-            let doubt = match OptionFuture::from(result).await {
-                Some(Ok(Forwarded::Reply(reply))) => {
-                    if is_write {
-                        this.host.record_write(&order, shard, map_epoch);
-                    }
-                    return reply;
-                }
-                Some(Err(_)) if is_write => return unanswered(true),
-                Some(Ok(Forwarded::InDoubt(doubt))) => Some(doubt),
-                Some(Ok(Forwarded::Refused | Forwarded::Locked) | Err(_)) | None => None,
-            };
-            let work =
-                Work::decode(work.decode()).expect("the command was valid when it was encoded");
-            let work = ShardWork { shard, work, is_repeatable: !is_write, slot: None };
-            let call = PrimaryCall::new(&this.calls, work, Some(order), Some(permit)).after(doubt);
-            Box::pin(call.run(deadline)).await
-        }))
+    ) -> Ticket {
+        let (ticket, responder) = order.add_to_slice(Some(command.arguments));
+        let command = SlicedCommand {
+            calls: Rc::downgrade(&self.calls),
+            responder,
+            order: order.clone(),
+            permit,
+            is_write: command.is_write(),
+            map_epoch: self.host.map_epoch.get(),
+            deadline: self.host.context.timeouts().start_at(self.remote.round_time().0, None),
+        };
+        self.remote.send_sliced(route, command);
+        ticket
     }
 
     /// Gets work executed by its primary, and returns the reply.

@@ -39,7 +39,7 @@ use crate::cache::{LocalCache, MemoryKeyspaces};
 use crate::context::NodeContext;
 use crate::placement::Placement;
 use crate::replication::Groups;
-use crate::router::GroupClient;
+use crate::router::Router;
 use crate::transport::Peers;
 
 mod across_shards;
@@ -83,7 +83,7 @@ pub(crate) struct PrimaryReplica {
     pub(crate) host: Rc<Host>,
     pub(crate) executor: Rc<Executor>,
     server: Server,
-    remote: Rc<RemotePrimaries>,
+    pub(crate) remote: Rc<RemotePrimaries>,
     pub(crate) coordinator: Rc<CacheCoordinator>,
     pub(crate) dispatcher: Rc<Dispatcher>,
     proposer: Rc<Proposer>,
@@ -98,12 +98,12 @@ impl PrimaryReplica {
         cache: &Rc<LocalCache>,
         stores: &Rc<MemoryKeyspaces>,
         groups: &Rc<Groups>,
-        client: &Rc<GroupClient>,
+        router: &Rc<Router>,
     ) -> Rc<PrimaryReplica> {
         let host = Host::new(context, peers, placement, stores, groups);
         let executor = Executor::new(&host);
-        let server = Server::new(&host, &executor);
-        let remote = RemotePrimaries::new(&host);
+        let server = Server::new(&host, &executor, router);
+        let remote = RemotePrimaries::new(&host, router);
         let calls = ShardCalls::new(&executor, &remote);
         let coordinator = CacheCoordinator::new(&executor, &remote, &calls);
         let dispatcher = Rc::new(Dispatcher {
@@ -113,7 +113,7 @@ impl PrimaryReplica {
             calls,
             coordinator: Rc::clone(&coordinator),
         });
-        let proposer = Proposer::new(&host, client);
+        let proposer = Proposer::new(&host, router.client());
         let flush_all = FlushAll::new(&dispatcher, &proposer, cache);
         Rc::new(PrimaryReplica {
             host,

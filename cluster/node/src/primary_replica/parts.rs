@@ -2,6 +2,7 @@
 
 use std::rc::Rc;
 
+use evenkeel_core::placement::slots;
 use evenkeel_core::planted::PlantedBug;
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
@@ -86,7 +87,8 @@ impl Dispatcher {
     }
 
     fn estimate_reply_size(&self, call: &ShardWork) -> usize {
-        let size_of = |key: &[u8]| self.host.value_size(call.shard.keyspace, key, None);
+        let size_of =
+            |key: &[u8]| self.host.value_size(call.shard.keyspace, slots::slot(key), key, None);
         match &call.work {
             Work::Command(command) | Work::ReadWithAge(command)
                 if command.borrowed().returns_values() =>

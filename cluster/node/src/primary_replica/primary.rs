@@ -45,11 +45,12 @@ impl Executor {
     pub(crate) fn fast_get<T>(
         &self,
         id: KeyspaceId,
+        slot: u16,
         key: &[u8],
         order: &PipelineOrder,
         take: impl FnOnce(Option<&[u8]>) -> T,
     ) -> Option<T> {
-        let (keyspace, slot) = (self.host.keyspace(id)?, slots::slot(key));
+        let keyspace = self.host.keyspace(id)?;
         let may_run = keyspace.is_primary(slot) && order.write_may_run(slot);
         may_run.then(|| self.get_committed(&keyspace, slot, key, now(), take))?
     }
@@ -86,6 +87,7 @@ impl Executor {
     pub(crate) fn fast_set(
         &self,
         id: KeyspaceId,
+        slot: u16,
         key: &[u8],
         value: &[u8],
         order: &PipelineOrder,
@@ -94,7 +96,6 @@ impl Executor {
         if keyspace.waits_for_replicas() {
             return false;
         }
-        let slot = slots::slot(key);
         if !keyspace.is_primary(slot) || !order.write_may_run(slot) || keyspace.locks().blocks(key)
         {
             return false;
@@ -188,7 +189,7 @@ impl Executor {
         if let Some((key, value)) = command.as_plain_set()
             && serving.has_followers
         {
-            let slot = slots::slot(key);
+            let slot = command.slot_of(key);
             if cache.set(slot, key, value) {
                 self.host.replicate_put(keyspace, slot, key, value);
                 let replicate = |entry: &Entry<'_>| self.host.replicate(id, entry);
@@ -248,7 +249,7 @@ impl Executor {
     ) -> Executed {
         let uncommitted = self.host.replies.uncommitted();
         let rounds = command.keys().map(|key| {
-            let slot = slots::slot(key);
+            let slot = command.slot_of(key);
             self.host.report_read(keyspace, serving, slot, key);
             uncommitted.last_write(slot, serving)
         });

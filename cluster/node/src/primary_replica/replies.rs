@@ -126,6 +126,7 @@ impl Replies {
     pub(super) fn deliver(&self, recipient: Recipient, reply: Reply) {
         match recipient {
             Recipient::Client(sender) => drop(sender.send(reply)),
+            Recipient::Sliced(responder) => responder.answer(reply),
             Recipient::Shared(shared) => {
                 if (reply.is_error() || Rc::strong_count(&shared) == 1)
                     && let Some(recipient) = shared.take()

@@ -8,6 +8,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use bytes::Bytes;
 use evenkeel_core::consensus::{Micros, ReplicaId};
 use evenkeel_core::placement::catalog::{KeyspaceId, ShardId};
 use evenkeel_core::placement::slots;
@@ -20,19 +21,23 @@ use evenkeel_wire::limits::KEY_SIZE_MAX;
 use evenkeel_wire::peer::primary_replica::{Request, Requests};
 use evenkeel_wire::reply::{Protocol, write_bulk, write_null};
 
+use super::forward::NO_EPOCH;
 use super::host::Host;
 use super::keyspace::Keyspace;
 use super::primary::Executor;
 use super::receipts::Origin;
+use super::replies::Replies;
 use super::uncommitted::Recipient;
 use super::waiting::NotExecuted::{self, Unavailable};
 use super::work::Work;
 use crate::context::now;
+use crate::router::{Lookup, Router};
 
 #[derive(evenkeel_derive::Tables)]
 pub(super) struct Server {
     host: Rc<Host>,
     executor: Rc<Executor>,
+    router: Rc<Router>,
     /// The latest request of each node that has sent any.
     latest: RefCell<BTreeMap<ReplicaId, RequestId>>,
 }
@@ -44,8 +49,13 @@ struct RequestId {
 }
 
 impl Server {
-    pub(super) fn new(host: &Rc<Host>, executor: &Rc<Executor>) -> Server {
-        Server { host: Rc::clone(host), executor: Rc::clone(executor), latest: RefCell::default() }
+    pub(super) fn new(host: &Rc<Host>, executor: &Rc<Executor>, router: &Rc<Router>) -> Server {
+        Server {
+            host: Rc::clone(host),
+            executor: Rc::clone(executor),
+            router: Rc::clone(router),
+            latest: RefCell::default(),
+        }
     }
 
     /// With `settled_below`, the writes leave receipts.
@@ -100,15 +110,21 @@ impl Server {
         now: Micros,
     ) -> Result<(), NotExecuted> {
         let keyspace = request.keyspace.try_into().ok().map(KeyspaceId);
+        if request.epoch == NO_EPOCH {
+            let id = RequestId { from, id: request.id };
+            let served = keyspace
+                .filter(|_| has_space)
+                .and_then(|it| self.serve_as_leader(id, it, &request));
+            return served.ok_or(Unavailable);
+        }
+
         let keyspace = keyspace.and_then(|id| self.host.keyspace(id)).ok_or(Unavailable)?;
         let shard = keyspace.shard(request.shard.try_into().map_err(|_| Unavailable)?);
         let epoch = self.host.core.borrow().primary_of(shard).ok_or(Unavailable)?.epoch;
         let is_admitted = has_space && epoch == request.epoch;
         let id = request.id;
-        if let [name, key] = &request.arguments[..]
+        if let Some(key) = key_of_get(&request)
             && is_admitted
-            && name.eq_ignore_ascii_case(b"get")
-            && key.len() <= KEY_SIZE_MAX
             && self.serve_get(RequestId { from, id }, &keyspace, shard, key, now).is_some()
         {
             return Ok(());
@@ -156,10 +172,51 @@ impl Server {
     ) -> Option<()> {
         let slot = Some(slots::slot(key)).filter(|slot| keyspace.shard_of(*slot) == shard)?;
         self.host.replies.respond_with(request.from, request.id, |buffer| {
-            self.executor.get_committed(keyspace, slot, key, now, |value| match value {
-                Some(value) => write_bulk(value, buffer),
-                None => write_null(Protocol::Resp3, buffer),
-            })
+            self.executor
+                .get_committed(keyspace, slot, key, now, |value| write_value(value, buffer))
         })
+    }
+
+    /// Serves a sliced read of a Paxos or Raft keyspace. Returns `None` if it must be refused.
+    fn serve_as_leader(
+        &self,
+        id: RequestId,
+        keyspace: KeyspaceId,
+        request: &Request,
+    ) -> Option<()> {
+        let key = key_of_get(request)?;
+        let replies = &self.host.replies;
+        let respond = |value: Option<&[u8]>| respond_with_value(replies, id, value);
+        if let Lookup::OnDisk(location) = self.router.get_for_peer(keyspace, key, respond)? {
+            let host = Rc::clone(&self.host);
+            let respond = move |value: Option<Bytes>| match value {
+                Some(value) => respond_with_value(&host.replies, id, Some(&value)),
+                None => host.replies.refuse(id.from, id.id),
+            };
+            self.router.read_for_peer(location, Box::new(respond))?;
+        }
+        Some(())
+    }
+}
+
+#[inline]
+fn key_of_get(request: &Request) -> Option<&[u8]> {
+    let [name, key] = &request.arguments[..] else { return None };
+    (name.eq_ignore_ascii_case(b"get") && key.len() <= KEY_SIZE_MAX).then_some(key)
+}
+
+#[inline]
+fn respond_with_value(replies: &Replies, request: RequestId, value: Option<&[u8]>) {
+    replies.respond_with(request.from, request.id, |buffer| {
+        write_value(value, buffer);
+        Some(())
+    });
+}
+
+#[inline]
+fn write_value(value: Option<&[u8]>, buffer: &mut Vec<u8>) {
+    match value {
+        Some(value) => write_bulk(value, buffer),
+        None => write_null(Protocol::Resp3, buffer),
     }
 }

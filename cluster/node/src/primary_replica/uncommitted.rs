@@ -11,6 +11,7 @@ use tokio::sync::oneshot;
 
 use crate::context::Deadline;
 use crate::evaluation::value_size;
+use crate::request::slice::Responder;
 
 /// The primary takes no more requests while the held replies have this many bytes.
 const HELD_BYTES_MAX: usize = 32 * 1024 * 1024;
@@ -21,6 +22,7 @@ const BUCKET_COUNT: usize = 4096;
 /// Where a reply goes.
 pub(super) enum Recipient {
     Client(oneshot::Sender<Reply>),
+    Sliced(Responder),
     /// A node that forwarded the request with this id.
     Peer(Process, u64),
     Shared(SharedRecipient),

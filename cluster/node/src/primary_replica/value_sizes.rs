@@ -9,7 +9,6 @@ use std::collections::BTreeMap;
 
 use evenkeel_core::consensus::{Micros, ReplicaId};
 use evenkeel_core::placement::catalog::KeyspaceId;
-use evenkeel_core::placement::slots;
 use evenkeel_engine::limits::VALUE_SIZE_MAX;
 use evenkeel_wire::peer::primary_replica::Message;
 
@@ -41,15 +40,16 @@ impl Host {
     pub(crate) fn value_size(
         &self,
         id: KeyspaceId,
+        slot: u16,
         key: &[u8],
         count: Option<usize>,
     ) -> Option<usize> {
         let keyspace = self.keyspace(id)?;
         let bound =
             self.value_sizes.of_peers.get().map(|it| it.max(keyspace.cache().value_size_max()));
-        let is_held = || self.core.borrow().holds(keyspace.shard_of(slots::slot(key)));
+        let is_held = || self.core.borrow().holds(keyspace.shard_of(slot));
         match bound.is_none_or(|size| SMALL_SIZE_MAX < size) && is_held() {
-            true => keyspace.cache().value_size(key, count),
+            true => keyspace.cache().value_size_in_slot(slot, key, count),
             false => bound,
         }
     }

@@ -14,7 +14,8 @@
 //!   the later write waits, and writes to other slots pass it. Logged writes that lose their
 //!   positions are retried in their original order.
 //! - The `cache` keyspace has no replication log, so its writes run exclusively. So do scripts.
-//! - Commands that would wait for each other share one permit; see `runs`.
+//! - Commands that would wait for each other share one permit; see `runs`. So do consecutive `GET`s; see
+//!   `sliced_reads`.
 //! - Concurrent reads usually observe states in the order of sending, but a retry or a multi-part
 //!   read can observe a newer state than a later read did. A read therefore finishes only after all
 //!   earlier reads, and is retried if one of them may have seen a newer state of the same shard
@@ -26,20 +27,25 @@ use std::rc::Rc;
 
 use evenkeel_core::placement::catalog::Consistency;
 use evenkeel_runtime as runtime;
+use evenkeel_wire::arguments::List;
 use tokio::sync::oneshot;
 
 use self::read_order::FinishedReads;
 use self::runs::{Backoff, OpenRuns};
+use self::sliced_reads::SlicedReads;
 use self::slot_queues::{SlotQueues, Stage};
 use self::written_shards::WrittenShards;
+use super::slice::{OpenSlice, Responder, Ticket};
 use crate::context::{Deadline, NodeContext, Outlook};
 
 pub(crate) use self::read_order::{LogicalTime, ReadInterval};
 pub(crate) use self::runs::{Nesting, RunId, RunScope};
+pub(crate) use self::sliced_reads::{ReadTarget, RepeatedRead, SlicedRead};
 
 mod permit;
 mod read_order;
 mod runs;
+mod sliced_reads;
 mod slot_queues;
 mod written_shards;
 
@@ -62,6 +68,7 @@ struct Connection {
     last_remote_reply_us: u64,
     written_shards: WrittenShards,
     backoff: Backoff,
+    open_slice: OpenSlice,
 }
 
 /// What a client has chosen for its later commands.
@@ -90,6 +97,7 @@ struct State {
     logical_time: LogicalTime,
     /// The reads that finished while other reads were still running.
     finished_reads: FinishedReads,
+    sliced_reads: SlicedReads,
     /// The latest id of a command or a read.
     last_id: u64,
     /// The logical time of the latest reply of a remote leader.
@@ -114,6 +122,8 @@ struct Waiter {
 pub(crate) enum Phase {
     /// Reads that are ordered against all writes.
     Reads,
+    /// Like `Reads`, for those of `sliced_reads`.
+    SlicedReads,
     /// Commands that are ordered by their hash slots.
     BySlot,
     /// One command.
@@ -321,10 +331,36 @@ impl PipelineOrder {
             let id = state.join(Phase::of(kind, &slots));
             return Entry::Now(state.grant(id, kind, slots, &self.state));
         }
+        if kind == Kind::Read {
+            state.sliced_reads.note_other_read();
+        }
         let (sender, receiver) = oneshot::channel();
         state.queue.push_back(Waiter { kind, slots, sender });
         state.admit_waiters(&self.state);
         Entry::Later(receiver)
+    }
+
+    /// Like `enter`, for a write to a hash slot that has no unfinished command. Otherwise does nothing.
+    #[inline]
+    pub(crate) fn enter_free_slot(&self, slot: u16, batch: Option<u64>) -> Option<Permit> {
+        let mut state = self.state.borrow_mut();
+        let stage = batch.map_or(Stage::Writing, Stage::Batched);
+        let id = state.last_id + 1;
+        let may_join = state.queue.is_empty() && state.may_join(Phase::BySlot);
+        if !may_join || !state.slot_queues.add_first(id, slot, stage) {
+            return None;
+        }
+
+        let slots = Slots::One(slot);
+        state.open_runs.close_before(&slots);
+        state.join(Phase::BySlot);
+        Some(Permit { state: Rc::clone(&self.state), id, read_id: None, slots })
+    }
+
+    /// See `OpenSlice::add`.
+    #[inline]
+    pub(crate) fn add_to_slice(&self, arguments: Option<List<'_>>) -> (Ticket, Responder) {
+        self.connection.borrow_mut().open_slice.add(arguments)
     }
 
     /// Advances the connection's logical clock and returns the new time.
@@ -354,8 +390,9 @@ impl PipelineOrder {
 
     /// Records that a remote leader has just replied to this connection. Later follower reads must
     /// not return an older state than that reply, even if they are allowed to be stale.
-    pub(crate) fn record_remote_reply(&self) {
-        self.connection.borrow_mut().last_remote_reply_us = runtime::clock::monotonic_us();
+    #[inline]
+    pub(crate) fn record_remote_reply(&self, now_us: u64) {
+        self.connection.borrow_mut().last_remote_reply_us = now_us;
         let mut state = self.state.borrow_mut();
         state.last_remote_reply_time = state.tick();
     }
@@ -450,7 +487,14 @@ impl State {
     }
 
     /// Moves commands from the front of the queue into the phase. Skips cancelled commands.
+    #[inline]
     fn admit_waiters(&mut self, state: &Rc<RefCell<State>>) {
+        if !self.queue.is_empty() {
+            self.admit_first_waiters(state);
+        }
+    }
+
+    fn admit_first_waiters(&mut self, state: &Rc<RefCell<State>>) {
         while let Some(first) = self.queue.front() {
             let (is_cancelled, phase) =
                 (first.sender.is_closed(), Phase::of(first.kind, &first.slots));
@@ -472,10 +516,14 @@ impl State {
     }
 
     /// Grants the permits that a change in these hash slots allows, oldest first.
+    #[inline]
     fn unblock(&mut self, changed: &Slots, state: &Rc<RefCell<State>>) {
-        if self.blocked.is_empty() {
-            return;
+        if !self.blocked.is_empty() {
+            self.grant_to_blocked(changed, state);
         }
+    }
+
+    fn grant_to_blocked(&mut self, changed: &Slots, state: &Rc<RefCell<State>>) {
         let mut candidates = BTreeSet::new();
         candidates.extend(self.slot_queues.first_waiting(changed));
         while let Some(id) = candidates.pop_first() {

@@ -9,7 +9,7 @@ use evenkeel_core::placement::slots;
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 
-use crate::api::{Execution, KEYSPACE_DEFAULT};
+use crate::api::{Execution, KEYSPACE_DEFAULT, Started};
 use crate::cache::LocalCache;
 use crate::command::scatter::{self, CROSS_SLOT, Plan};
 use crate::command::transaction::Transaction;
@@ -36,6 +36,9 @@ mod key_ranges;
 mod large_mget;
 mod range;
 mod range_walk;
+mod sliced_reads;
+
+pub(crate) use self::fast_path::Lookup;
 
 /// Dispatches the commands of clients by shard.
 #[derive(evenkeel_derive::Tables)]
@@ -52,6 +55,7 @@ pub(crate) struct Router {
     splits: key_ranges::SplitProgress,
     counters: Counters,
     queues: Queues,
+    sliced_reads: sliced_reads::SlicedReads,
 }
 
 /// A validated command, as the work to do in one or several groups.
@@ -119,13 +123,48 @@ impl Router {
             splits: Default::default(),
             counters: Default::default(),
             queues: Default::default(),
+            sliced_reads: Default::default(),
         })
     }
 
-    /// Starts a data command. Returns `Execution::Done` if the reply is available without waiting.
+    /// Starts a data command. Returns `Started::Done` if the reply is available without waiting.
     ///
     /// `order` belongs to the client's connection.
     pub(crate) fn execute(
+        self: &Rc<Self>,
+        shards: Shards,
+        command: &Invocation<'_>,
+        order: &PipelineOrder,
+    ) -> Started {
+        match self.join_batch(shards, command, order) {
+            Some(started) => started,
+            None => self.execute_alone(shards, command, order).into(),
+        }
+    }
+
+    pub(crate) fn client(&self) -> &Rc<GroupClient> {
+        &self.client
+    }
+
+    /// Returns `None` if the command is no write that can share a log entry.
+    #[inline]
+    fn join_batch(
+        &self,
+        shards: Shards,
+        command: &Invocation<'_>,
+        order: &PipelineOrder,
+    ) -> Option<Started> {
+        if !command.is_write() || shards.are_ranges() {
+            return None;
+        }
+        let key = command.single_key()?;
+        let slot = command.slot_of(key);
+
+        let id = self.client.batch_for(shards.group_of(slot), key, command)?;
+        Some(self.client.write_in_batch(id, command.into_owned(), slot, order))
+    }
+
+    fn execute_alone(
         self: &Rc<Self>,
         shards: Shards,
         command: &Invocation<'_>,
@@ -144,26 +183,14 @@ impl Router {
             Ok(job) => job,
             Err(rejection) => return Execution::Done(rejection),
         };
-        let batch = match &job {
-            Job::One(request) if kind == Kind::Write => {
-                self.client.batch_for(request.group, command)
-            }
-            _ => None,
-        };
-        match (job, batch) {
-            (Job::One(Request { task: Task::Command(owned), .. }), Some(id)) => {
-                Execution::Pending(self.client.write_in_batch(id, owned, slots, Caller::new(order)))
-            }
-            (job, _) => {
-                let is_by_slot = kind == Kind::Write || self.context.orders_reads_by_key();
-                let slots = if is_by_slot { slots } else { Slots::None };
-                let caller = Caller { reads_replicas, ..Caller::new(order) };
-                let is_scattered = matches!(job, Job::Many(..) | Job::InRanges(..));
-                match is_read && is_scattered && command.keys().nth(1).is_some() {
-                    true => self.begin(Job::Isolated(shards, Box::new(job)), kind, slots, caller),
-                    false => self.begin(job, kind, slots, caller),
-                }
-            }
+
+        let is_by_slot = kind == Kind::Write || self.context.orders_reads_by_key();
+        let slots = if is_by_slot { slots } else { Slots::None };
+        let caller = Caller { reads_replicas, ..Caller::new(order) };
+        let is_scattered = matches!(job, Job::Many(..) | Job::InRanges(..));
+        match is_read && is_scattered && command.keys().nth(1).is_some() {
+            true => self.begin(Job::Isolated(shards, Box::new(job)), kind, slots, caller),
+            false => self.begin(job, kind, slots, caller),
         }
     }
 
@@ -286,7 +313,7 @@ impl Router {
 
     /// Requests a pipeline permit and runs the job once it is granted.
     fn begin(self: &Rc<Self>, job: Job, kind: Kind, slots: Slots, caller: Caller) -> Execution {
-        if kind == Kind::Write && !caller.order.is_idle() {
+        if !caller.order.is_idle() {
             self.client.close_batches();
         }
         match (caller.order.enter(kind, slots), job) {

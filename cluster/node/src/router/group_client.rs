@@ -111,6 +111,11 @@ impl GroupClient {
         self.client_sessions.borrow_mut().get_mut(number).leader
     }
 
+    /// Like `last_leader`, unless that node has failed.
+    pub(crate) fn last_live_leader(&self, number: u32) -> Option<ReplicaId> {
+        self.last_leader(number).filter(|leader| self.placement.is_alive(*leader))
+    }
+
     /// Forgets the sessions with the groups of dropped keyspaces.
     pub(crate) fn forget_dropped(&self) {
         let mut sessions = self.client_sessions.borrow_mut();

@@ -118,8 +118,8 @@ impl ReplySizes {
     fn stored_size(&self, shards: Shards, key: &[u8]) -> Option<usize> {
         let slot = slots::slot(key);
         let store = self.storage.stores().get(shards.store());
-        let size_of = |found| string_size(&found, store.value_type(slot, key)) as u32;
-        let found = store.peek_unspilled(slot, key).map(size_of).or_else(|| {
+        let size_of = |(found, value_type)| string_size(&found, value_type) as u32;
+        let found = store.peek_unspilled_typed(slot, key).map(size_of).or_else(|| {
             store.spilled_at(slot, store.rank(key)).map(|spilled| spilled.value_size_max).max()
         });
         let found = found.map(|size| size as usize);

@@ -2,21 +2,22 @@
 
 use std::rc::Rc;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use evenkeel_core::placement::catalog::{KeyspaceId, VERSION_COLLECTIONS, VERSION_VALKEY_9};
 use evenkeel_core::placement::slots;
 use evenkeel_engine::store;
 use evenkeel_wire::command::{OwnedCommand, SetOptions};
 use evenkeel_wire::error::{ErrorKind, RequestError};
-use evenkeel_wire::reply::Reply;
+use evenkeel_wire::reply::{Protocol, Reply, write_bulk, write_null};
 
 use crate::api::keyspace_limits::MULTI_MASTER_VALUE_SIZE_MAX;
-use crate::api::{Execution, Hint, Watched};
+use crate::api::{Execution, Hint, Started, Watched};
 use crate::cache::{LocalCache, salt_token};
 use crate::command::transaction::{Transaction, not_in_transaction};
 use crate::command::{AllKeys, Invocation, OwnedInvocation, Statement, unknown_keyspace};
 use crate::config::ClusterMode;
-use crate::context::Feature;
+use crate::context::{Feature, Shards};
+use crate::encoding::reply::OK;
 use crate::multi_master::needs_consensus;
 use crate::placement::Route;
 use crate::request::pipeline::PipelineOrder;
@@ -37,38 +38,72 @@ impl Node {
         command: &Invocation<'_>,
         order: &PipelineOrder,
     ) -> Execution {
+        self.start_data_command(keyspace, command, order).into()
+    }
+
+    /// Like `invoke`, but leaves a command in its slice without a future.
+    #[doc(hidden)]
+    pub fn start_data_command(
+        self: &Rc<Node>,
+        keyspace: u8,
+        command: &Invocation<'_>,
+        order: &PipelineOrder,
+    ) -> Started {
         if let Some(refusal) = self.version_refusal(keyspace, command) {
-            return Execution::Done(refusal);
+            return Started::Done(refusal);
         } else if command.is_write() {
-            self.record_memory_growth(keyspace);
+            self.record_memory_growth_before(keyspace, command);
         }
         if command.is_transfer()
             && let Some(execution) = self.start_transfer(keyspace, command, order)
         {
-            return execution;
+            return execution.into();
         } else if order.has_waiters()
-            && let Some(execution) = self.add_command_to_run(keyspace, command, order)
+            && let Some(ticket) = self.add_command_to_run(keyspace, command, order)
         {
-            return execution;
+            return Started::Sliced(ticket);
         }
-        let route = self.placement.route(keyspace);
-        match route {
+
+        let execution = match self.placement.route(keyspace) {
             _ if command.is_on_leases() => self.invoke_on_lease(keyspace, command, order),
             // `FLUSHALL` covers all keyspaces, whichever one is selected.
             Some(_) if matches!(command.over_all_keys(), Some(AllKeys::FlushAll)) => {
                 self.flush_all(command, order)
             }
-            Some(Route::Consensus(shards)) => self
-                .router
-                .mget_in_pieces(shards, command, order)
-                .unwrap_or_else(|| self.router.execute(shards, command, order)),
+            Some(Route::Consensus(shards)) => return self.start_in_group(shards, command, order),
+            Some(Route::PrimaryReplica(id)) => {
+                return self.primary_replica.dispatcher.execute(id, command, order);
+            }
             Some(Route::Cache) => self.cache.execute_command(command, order),
             Some(Route::Local(id)) => self.memory_keyspace(id).execute_command(command, order),
-            Some(Route::PrimaryReplica(id)) => {
-                self.primary_replica.dispatcher.execute(id, command, order)
-            }
             Some(Route::MultiMaster(id)) => self.multi_master.execute(id, command, order),
             None => Execution::Done(unknown_keyspace(keyspace.into())),
+        };
+        execution.into()
+    }
+
+    /// Starts a command in a Paxos or Raft keyspace.
+    #[inline]
+    fn start_in_group(
+        &self,
+        shards: Shards,
+        command: &Invocation<'_>,
+        order: &PipelineOrder,
+    ) -> Started {
+        let remote = &self.primary_replica.remote;
+        let ticket = if command.as_get().is_some() && remote.has_room() {
+            let forward = |target, read| remote.send_read(target, read);
+            self.router.get_in_slice(shards, command, order, remote.round_time(), forward)
+        } else {
+            None
+        };
+        if let Some(ticket) = ticket {
+            return Started::Sliced(ticket);
+        }
+
+        match self.router.mget_in_pieces(shards, command, order) {
+            Some(execution) => execution.into(),
+            None => self.router.execute(shards, command, order),
         }
     }
 
@@ -174,10 +209,9 @@ impl Node {
                 let reply = reply.await;
                 if reply.is_error() { reply } else { Reply::Array(vec![reply]) }
             }))
-        } else if let Some(execution) =
-            self.add_transaction_to_run(keyspace, &mut transaction, order)
+        } else if let Some(ticket) = self.add_transaction_to_run(keyspace, &mut transaction, order)
         {
-            execution
+            Started::Sliced(ticket).into()
         } else if transaction.has_scripts() {
             self.start_scripts(keyspace, transaction, order)
         } else {
@@ -299,7 +333,12 @@ impl Node {
             }),
             Route::PrimaryReplica(id) if command.returns_values() => {
                 values_size(command.keys(), |key| {
-                    self.primary_replica.host.value_size(id, key, command.returned_count())
+                    self.primary_replica.host.value_size(
+                        id,
+                        command.slot_of(key),
+                        key,
+                        command.returned_count(),
+                    )
                 })
             }
             Route::MultiMaster(id) if command.returns_values() => {
@@ -321,15 +360,7 @@ impl Node {
         order: &PipelineOrder,
         take: impl FnOnce(Option<&[u8]>) -> T,
     ) -> Option<T> {
-        match self.placement.route(keyspace)? {
-            Route::Consensus(shards) => self.router.get_now(shards, key, order, take),
-            Route::Cache => self.cache.cache_get(key, order, take),
-            Route::Local(id) => self.memory_keyspace(id).cache_get(key, order, take),
-            Route::PrimaryReplica(id) => {
-                self.primary_replica.executor.fast_get(id, key, order, take)
-            }
-            Route::MultiMaster(_) => None,
-        }
+        self.get_in_slot(keyspace, slots::slot(key), key, order, take)
     }
 
     /// Like `fast_get`, for `SET`. Returns whether the key was set.
@@ -342,12 +373,78 @@ impl Node {
         options: SetOptions,
         order: &PipelineOrder,
     ) -> bool {
+        options == SetOptions::default()
+            && self.set_in_slot(keyspace, slots::slot(key), key, value, order)
+    }
+
+    /// Runs a command that has a fast path, and appends its reply. Returns `false` if nothing was done.
+    #[doc(hidden)]
+    #[inline]
+    pub fn reply_at_once(
+        &self,
+        keyspace: u8,
+        command: &Invocation<'_>,
+        order: &PipelineOrder,
+        protocol: Protocol,
+        output: &mut BytesMut,
+    ) -> bool {
+        let Some(slot) = command.only_slot() else { return false };
+        if let Some(key) = command.as_get() {
+            let write = |value: Option<&[u8]>| match value {
+                Some(value) => write_bulk(value, output),
+                None => write_null(protocol, output),
+            };
+            return self.get_in_slot(keyspace, slot, key, order, write).is_some();
+        } else if let Some(key) = command.as_plain_lease() {
+            return self.fast_hit(keyspace, key, order, |value| {
+                output.extend_from_slice(b"*3\r\n+hit\r\n");
+                write_bulk(value, output);
+                write_null(protocol, output);
+            });
+        }
+
+        let set = |(key, value)| self.set_in_slot(keyspace, slot, key, value, order);
+        let is_set = command.as_plain_set().is_some_and(set);
+        if is_set {
+            output.extend_from_slice(OK);
+        }
+        is_set
+    }
+
+    #[inline]
+    fn get_in_slot<T>(
+        &self,
+        keyspace: u8,
+        slot: u16,
+        key: &[u8],
+        order: &PipelineOrder,
+        take: impl FnOnce(Option<&[u8]>) -> T,
+    ) -> Option<T> {
+        match self.placement.route(keyspace)? {
+            Route::Consensus(shards) => self.router.get_now(shards, slot, key, order, take),
+            Route::Cache => self.cache.cache_get(slot, key, order, take),
+            Route::Local(id) => self.memory_keyspace(id).cache_get(slot, key, order, take),
+            Route::PrimaryReplica(id) => {
+                self.primary_replica.executor.fast_get(id, slot, key, order, take)
+            }
+            Route::MultiMaster(_) => None,
+        }
+    }
+
+    #[inline]
+    fn set_in_slot(
+        &self,
+        keyspace: u8,
+        slot: u16,
+        key: &[u8],
+        value: &[u8],
+        order: &PipelineOrder,
+    ) -> bool {
         match self.placement.route(keyspace) {
-            _ if options != SetOptions::default() => false,
-            Some(Route::Cache) => self.cache.cache_set(key, value, order),
-            Some(Route::Local(id)) => self.memory_keyspace(id).cache_set(key, value, order),
+            Some(Route::Cache) => self.cache.cache_set(slot, key, value, order),
+            Some(Route::Local(id)) => self.memory_keyspace(id).cache_set(slot, key, value, order),
             Some(Route::PrimaryReplica(id)) => {
-                self.primary_replica.executor.fast_set(id, key, value, order)
+                self.primary_replica.executor.fast_set(id, slot, key, value, order)
             }
             Some(Route::Consensus(_) | Route::MultiMaster(_)) | None => false,
         }
@@ -392,10 +489,7 @@ impl Node {
         let durable = self.router.execute(self.context.default_shards(), command, order);
         let (this, order) = (Rc::clone(self), order.clone());
         Execution::Pending(Box::pin(async move {
-            let reply = match durable {
-                Execution::Done(reply) => reply,
-                Execution::Pending(reply) => reply.await,
-            };
+            let reply = Execution::from(durable).reply().await;
             let reply =
                 if reply.is_error() { reply } else { this.multi_master.flush_all(&order).await };
             if reply.is_error() { reply } else { this.primary_replica.flush_all.run(&order).await }

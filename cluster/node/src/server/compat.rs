@@ -2,6 +2,7 @@
 
 use std::rc::Rc;
 
+use evenkeel_core::placement::slots;
 use evenkeel_wire::arguments::Arguments;
 use evenkeel_wire::command::{Command, OwnedCommand, SetOptions};
 use evenkeel_wire::reply::Reply;
@@ -92,7 +93,7 @@ impl Node {
         order: &PipelineOrder,
         take: impl FnOnce(Option<&[u8]>) -> T,
     ) -> Option<T> {
-        self.cache.cache_get(key, order, take)
+        self.cache.cache_get(slots::slot(key), key, order, take)
     }
 
     /// Fast path for `GET` in `default`: passes the value to `take` if this node may answer
@@ -103,7 +104,7 @@ impl Node {
         order: &PipelineOrder,
         take: impl FnOnce(Option<&[u8]>) -> T,
     ) -> Option<T> {
-        self.router.get_now(self.context.default_shards(), key, order, take)
+        self.router.get_now(self.context.default_shards(), slots::slot(key), key, order, take)
     }
 
     /// Fast path for `SET` in `cache`, which builds no `Reply`. Returns `false` if nothing was done

@@ -88,7 +88,7 @@ impl Node {
             Some(Route::Cache) => self.cache.execute_command(command, order),
             Some(Route::Local(id)) => self.memory_keyspace(id).execute_command(command, order),
             Some(Route::PrimaryReplica(id)) => {
-                self.primary_replica.dispatcher.execute(id, command, order)
+                self.primary_replica.dispatcher.execute(id, command, order).into()
             }
             Some(Route::Consensus(shards)) => self.invoke_on_leader(shards, command, order),
             Some(Route::MultiMaster(_)) => Execution::Done(refusal().into()),
@@ -108,11 +108,13 @@ impl Node {
                  {VERSION_SETTINGS}: upgrade all nodes, and then run `evenkeel cluster upgrade`"
             )));
         } else if !command.returns_values() || LeaseOptions::of(command).request_id.is_some() {
-            return self.router.execute(shards, command, order);
+            return self.router.execute(shards, command, order).into();
         }
         // The router may repeat a read, and the client would then wait for its own lease.
         let id = (runtime::random_u64() >> 1).to_string();
-        self.router.execute(shards, &with_option(command, b"ID", id.as_bytes()).borrowed(), order)
+        self.router
+            .execute(shards, &with_option(command, b"ID", id.as_bytes()).borrowed(), order)
+            .into()
     }
 }
 

@@ -108,6 +108,8 @@ pub struct Node {
     pub(crate) primary_replica: Rc<PrimaryReplica>,
     warm_restart: Rc<WarmRestart>,
     runs: runs::Runs,
+    /// The number of further small writes that leave the peak of the memory usage as it is.
+    unrecorded_write_count: Cell<u8>,
     /// Held during a `DUMP` or `RESTORE` in parts, which bounds their memory.
     transfer_turn: tokio::sync::Mutex<()>,
     pub(crate) multi_master: Rc<MultiMaster>,

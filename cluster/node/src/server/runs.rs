@@ -9,7 +9,6 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::pin::pin;
 use std::rc::Rc;
 
 use evenkeel_core::placement::slots;
@@ -18,11 +17,9 @@ use evenkeel_core::probes::Probe;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
-use futures_util::FutureExt;
 use futures_util::future::join_all;
-use tokio::sync::oneshot;
 
-use crate::api::Execution;
+use crate::api::{Execution, Ticket};
 use crate::command::scatter::is_unapplied;
 use crate::command::transaction::Transaction;
 use crate::command::{Invocation, OwnedInvocation, Statement, unknown_keyspace};
@@ -33,7 +30,7 @@ use crate::placement::Route;
 use crate::request::pipeline::{
     Entry, Kind, Nesting, Phase, PipelineOrder, RunId, RunScope, Slots,
 };
-use crate::request::split::stopping_error;
+use crate::request::slice::Responder;
 use crate::server::Node;
 
 /// Limits of one run. Its evaluation blocks the node, and its writes should fit into one log entry.
@@ -64,7 +61,7 @@ struct Member {
     request: Request,
     /// The phase in which it would run by itself.
     phase: Phase,
-    sender: oneshot::Sender<Reply>,
+    responder: Responder,
 }
 
 enum Request {
@@ -97,7 +94,7 @@ impl Node {
         keyspace: u8,
         command: &Invocation<'_>,
         order: &PipelineOrder,
-    ) -> Option<Execution> {
+    ) -> Option<Ticket> {
         if command.over_all_keys().is_some() || command.is_on_leases() {
             return None;
         }
@@ -119,7 +116,7 @@ impl Node {
         keyspace: u8,
         transaction: &mut Transaction,
         order: &PipelineOrder,
-    ) -> Option<Execution> {
+    ) -> Option<Ticket> {
         if order.is_idle()
             || !transaction.watches.is_empty()
             || transaction.has_tokens()
@@ -177,10 +174,10 @@ impl Node {
         request: Request,
         size: Size,
         order: &PipelineOrder,
-    ) -> Execution {
+    ) -> Ticket {
         let Place { keyspace, route, phase, scope, open_run } = place;
-        let (sender, receiver) = oneshot::channel();
-        let member = Member { request, phase, sender };
+        let (ticket, responder) = order.add_to_slice(None);
+        let member = Member { request, phase, responder };
         let mut waiting = self.runs.waiting.borrow_mut();
         let open = open_run.map(|id| waiting.get_mut(&id).expect("an open run has not started"));
         if let Some(run) = open.filter(|run| run.route == route && run.size.plus(size).fits()) {
@@ -195,16 +192,14 @@ impl Node {
             let entry = order.open_run(scope, id);
             drop(runtime::spawn(Rc::clone(self).execute_run(id, entry, order.clone())));
         }
-        Execution::Pending(Box::pin(
-            receiver.map(|reply| reply.unwrap_or_else(|_| stopping_error())),
-        ))
+        ticket
     }
 
     async fn execute_run(self: Rc<Node>, id: RunId, entry: Entry, order: PipelineOrder) {
         let _permit = entry.permit().await;
         let mut run = self.runs.waiting.borrow_mut().remove(&id).expect("a run starts once");
         order.close_run(run.scope, id);
-        run.members.retain(|member| !member.sender.is_closed());
+        run.members.retain(|member| !member.responder.is_abandoned());
         let is_across_slots = run.is_across_slots();
         if self.has_keyspace_of(run.keyspace, run.route)
             && run.gains_from_transaction(is_across_slots)
@@ -245,7 +240,7 @@ impl Node {
             RunScope::Connection => order.nested(Nesting::OfConnectionRun),
             RunScope::Slot(..) => order,
         };
-        let start = |Member { request, mut sender, .. }| {
+        let start = |Member { request, responder, .. }| {
             let execution = match request {
                 _ if !self.has_keyspace_of(keyspace, route) => {
                     Execution::Done(unknown_keyspace(keyspace.into()))
@@ -253,14 +248,10 @@ impl Node {
                 Request::Command(command) => self.invoke(keyspace, &command.borrowed(), &order),
                 Request::Statements(all) => self.start_transaction(keyspace, all, &[], &order),
             };
-            async move {
-                if let Some(reply) = reply_while_connected(execution, &mut sender).await {
-                    let _disconnected = sender.send(reply);
-                }
-            }
+            responder.answer_with(execution.reply())
         };
         let mut members =
-            members.into_iter().filter(|member| !member.sender.is_closed()).peekable();
+            members.into_iter().filter(|member| !member.responder.is_abandoned()).peekable();
         while let Some(first) = members.next() {
             let (phase, mut started) = (first.phase, vec![start(first)]);
             while let Some(next) = members.next_if(|next| phase.is_shared_with(next.phase)) {
@@ -342,23 +333,6 @@ impl Size {
     }
 }
 
-/// Gives a command up once its client is gone. That is checked first: a write that is given up passes its permit on
-/// while it may still take effect, so the next one must not start.
-async fn reply_while_connected(
-    execution: Execution,
-    sender: &mut oneshot::Sender<Reply>,
-) -> Option<Reply> {
-    let mut reply = pin!(execution.reply());
-    let first = runtime::either(sender.closed(), reply.as_mut()).await;
-    match first {
-        runtime::Either::Left(()) if PlantedBug::AbandonedRunContinues.is_planted() => {
-            reply.now_or_never()
-        }
-        runtime::Either::Left(()) => None,
-        runtime::Either::Right(reply) => Some(reply),
-    }
-}
-
 /// Gives the members their parts of the reply to their transaction. Returns those that must run alone.
 fn distribute(mut members: Vec<Member>, reply: Reply) -> Vec<Member> {
     let count: usize = members.iter().map(|member| member.request.statement_count()).sum();
@@ -366,8 +340,8 @@ fn distribute(mut members: Vec<Member>, reply: Reply) -> Vec<Member> {
         Reply::Array(replies) if replies.len() == count => {
             Probe::RunJoined.reach();
             let mut replies = replies.into_iter();
-            for Member { request, sender, .. } in members {
-                let _disconnected = sender.send(match request {
+            for Member { request, responder, .. } in members {
+                responder.answer(match request {
                     Request::Command(_) => replies.next().expect("each statement has a reply"),
                     Request::Statements(all) => {
                         Reply::Array(replies.by_ref().take(all.len()).collect())
@@ -387,10 +361,10 @@ fn distribute(mut members: Vec<Member>, reply: Reply) -> Vec<Member> {
     let last_write = members.iter().rposition(|member| member.request.may_write());
     let trailing_reads = members.split_off(last_write.map_or(0, |index| index + 1));
     let unread = "the writes next to it in the pipeline were not confirmed; nothing was changed";
-    for Member { request, sender, .. } in members {
+    for Member { request, responder, .. } in members {
         let reply =
             if request.may_write() { error.clone() } else { ErrorKind::NoLeader.reply(unread) };
-        let _disconnected = sender.send(reply);
+        responder.answer(reply);
     }
     trailing_reads
 }
@@ -398,19 +372,20 @@ fn distribute(mut members: Vec<Member>, reply: Reply) -> Vec<Member> {
 #[cfg(test)]
 mod tests {
     use evenkeel_wire::error::Outcome;
+    use futures_util::FutureExt;
 
     use super::*;
 
     /// Returns the outcome that each command is told of, or `None` if it runs alone.
     fn outcomes_after(error: ErrorKind, names: &[&str]) -> Vec<Option<Outcome>> {
-        let (members, receivers): (Vec<_>, Vec<_>) = Iterator::unzip(names.iter().map(|name| {
-            let (sender, receiver) = oneshot::channel();
+        let (members, tickets): (Vec<_>, Vec<_>) = Iterator::unzip(names.iter().map(|name| {
+            let (ticket, responder) = PipelineOrder::new().add_to_slice(None);
             let request = Request::Command(OwnedInvocation::of(&[name.as_bytes(), b"key"]));
-            (Member { request, phase: Phase::BySlot, sender }, receiver)
+            (Member { request, phase: Phase::BySlot, responder }, ticket)
         }));
         let _alone = distribute(members, error.reply("failed"));
         let outcome = |reply: Reply| reply.error_kind().unwrap().outcome();
-        receivers.into_iter().map(|mut receiver| receiver.try_recv().ok().map(outcome)).collect()
+        tickets.into_iter().map(|ticket| ticket.now_or_never().map(outcome)).collect()
     }
 
     #[test]

@@ -16,6 +16,8 @@ use crate::api::{
     NodeMetrics, NodeStatus, PeerSummary, ReportedCondition, SummarySource, Topology,
     TopologyMember, TopologyShard,
 };
+use crate::command::Invocation;
+use crate::command::properties::{DELETES, WRITES_ARGUMENTS};
 use crate::command::scan::is_listed;
 use crate::config::{ClusterMode, NodeProfile};
 use crate::context::Shards;
@@ -26,6 +28,9 @@ use crate::storage::Hold;
 
 /// The peak memory usage may miss this much for each keyspace.
 const PEAK_STEP_BYTES: u64 = 8 * 1024;
+/// This many writes of this size add less than that.
+const UNRECORDED_WRITE_COUNT_MAX: u8 = 24;
+const SMALL_WRITE_SIZE_MAX: usize = 256;
 
 impl Node {
     /// Returns the cluster topology as known to this node. Takes time linear in the number of
@@ -284,6 +289,7 @@ impl Node {
     /// Updates the peak before a command that may free memory. That visits all stores, so it is
     /// skipped unless the command's keyspace has grown.
     pub(super) fn record_memory_growth(&self, keyspace: u8) {
+        self.unrecorded_write_count.set(0);
         let bytes = self.with_stores(keyspace, Store::bytes_used).sum();
         let recorded = &self.recorded_memory_bytes[usize::from(keyspace)];
         if recorded.get() + PEAK_STEP_BYTES < bytes {
@@ -292,6 +298,21 @@ impl Node {
         } else {
             recorded.update(|it| it.min(bytes));
         }
+    }
+
+    /// Like `record_memory_growth`, but only now and then in a series of small strings.
+    #[inline]
+    pub(super) fn record_memory_growth_before(&self, keyspace: u8, write: &Invocation<'_>) {
+        let is_small = write.has(WRITES_ARGUMENTS)
+            && !write.has(DELETES)
+            && write.arguments.size() <= SMALL_WRITE_SIZE_MAX;
+        let skipped_count = self.unrecorded_write_count.get();
+        if is_small && skipped_count != 0 {
+            return self.unrecorded_write_count.set(skipped_count - 1);
+        }
+
+        self.record_memory_growth(keyspace);
+        self.unrecorded_write_count.set(if is_small { UNRECORDED_WRITE_COUNT_MAX } else { 0 });
     }
 
     /// Updates the peak memory usage and returns the current one. Called periodically.

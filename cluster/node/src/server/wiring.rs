@@ -145,7 +145,7 @@ pub(super) fn assemble(
         &cache,
         &memory_keyspaces,
         &groups,
-        &client,
+        &router,
     );
     let warm_restart = WarmRestart::new(
         &context,
@@ -256,6 +256,7 @@ pub(super) fn assemble(
         primary_replica,
         warm_restart,
         runs: Default::default(),
+        unrecorded_write_count: Default::default(),
         transfer_turn: Default::default(),
         multi_master,
         loader,

@@ -44,7 +44,7 @@ use crate::diagnostics::counters::{Throttle, quantiles};
 pub(crate) use self::key_spill::{Hold, KeySpill, RETRY_COUNT_MAX, RETRY_PAUSE};
 pub(crate) use self::loading::Loading;
 pub(crate) use self::quota::{Quota, WriteRefusal};
-pub(crate) use self::read::{PendingRead, payload, value_in};
+pub(crate) use self::read::{PendingRead, payload};
 pub(crate) use self::segment_scan::LiveValue;
 pub(crate) use self::stores::{Stores, new_store};
 

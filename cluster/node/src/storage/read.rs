@@ -124,7 +124,7 @@ pub(crate) async fn payload<T>(read: PendingRead<T>) -> Option<T> {
 }
 
 /// Returns the value of operation `index` in a record.
-pub(crate) fn value_in(payload: &[u8], index: u32) -> Option<Bytes> {
+fn value_in(payload: &[u8], index: u32) -> Option<Bytes> {
     value(&Batch::decode(payload).ok()?.operation(index)?)
 }
 

@@ -26,7 +26,7 @@ pub(crate) use self::listener::{
     ListenerState, PeerHandler, Phase, READ_BYTES, REFUSED_AS_KNOWN, Refusals, next_frame,
     run_listener,
 };
-pub(crate) use self::pending::PendingRequests;
+pub(crate) use self::pending::{InFlight, PendingRequests};
 pub(crate) use self::security::Security;
 pub(crate) use self::send_queue::{SendQueue, payload_size};
 

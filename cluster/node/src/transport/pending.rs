@@ -7,20 +7,24 @@ use evenkeel_runtime as runtime;
 use hashbrown::HashTable;
 use tokio::sync::oneshot;
 
-/// Matches replies of type `R` to requests, which the owner describes by an `M`.
+/// Numbers requests, and keeps an `M` for each.
 #[derive(evenkeel_derive::Tables)]
-pub(crate) struct PendingRequests<M, R> {
-    /// Starts at a random number, so that a reply to an earlier process matches no request.
+pub(crate) struct InFlight<M> {
     last_id: Cell<u64>,
     /// No pending request has a lower id.
     lowest_id: Cell<u64>,
-    entries: RefCell<HashTable<Entry<M, R>>>,
+    entries: RefCell<HashTable<Entry<M>>>,
 }
 
-struct Entry<M, R> {
+struct Entry<M> {
     id: u64,
     request: M,
-    sender: oneshot::Sender<R>,
+}
+
+/// Like `InFlight`, with a channel for each request's reply of type `R`.
+#[derive(evenkeel_derive::Tables)]
+pub(crate) struct PendingRequests<M, R> {
+    table: InFlight<(M, oneshot::Sender<R>)>,
 }
 
 /// Removes a request when dropped. It would leak if its caller is cancelled and its reply is lost.
@@ -29,23 +33,77 @@ pub(crate) struct PendingGuard<'a, M, R> {
     id: u64,
 }
 
+impl<M> InFlight<M> {
+    /// The ids of the requests follow `last_id`.
+    pub(crate) fn new(last_id: u64) -> InFlight<M> {
+        InFlight { last_id: last_id.into(), lowest_id: last_id.into(), entries: RefCell::default() }
+    }
+
+    /// Returns the id of the next request, which is higher than all earlier ones.
+    #[inline]
+    pub(crate) fn next_id(&self) -> u64 {
+        self.last_id.get() + 1
+    }
+
+    /// Returns the request's id.
+    #[inline]
+    pub(crate) fn insert(&self, request: M) -> u64 {
+        let id = self.next_id();
+        self.last_id.set(id);
+        self.entries.borrow_mut().insert_unique(hash(id), Entry { id, request }, |it| hash(it.id));
+        id
+    }
+
+    #[inline]
+    pub(crate) fn remove(&self, id: u64) -> Option<M> {
+        let mut entries = self.entries.borrow_mut();
+        Some(entries.find_entry(hash(id), |entry| entry.id == id).ok()?.remove().0.request)
+    }
+
+    pub(crate) fn with<T>(&self, id: u64, action: impl FnOnce(&mut M) -> T) -> Option<T> {
+        let mut entries = self.entries.borrow_mut();
+        entries.find_mut(hash(id), |entry| entry.id == id).map(|entry| action(&mut entry.request))
+    }
+
+    /// Removes and returns the other requests with their ids, oldest first, which does not depend on the table's
+    /// layout.
+    pub(crate) fn remove_unless(&self, is_kept: impl Fn(&mut M) -> bool) -> Vec<(u64, M)> {
+        let mut entries = self.entries.borrow_mut();
+        let removed = entries.extract_if(|entry| !is_kept(&mut entry.request));
+        let mut removed = Vec::from_iter(removed.map(|entry| (entry.id, entry.request)));
+        removed.sort_unstable_by_key(|(id, _)| *id);
+        removed
+    }
+
+    /// Returns the id of the oldest pending request, or else that of the next one.
+    pub(crate) fn lowest_id(&self) -> u64 {
+        let entries = self.entries.borrow();
+        let is_pending = |id: &u64| entries.find(hash(*id), |entry| entry.id == *id).is_some();
+        let lowest_id = (self.lowest_id.get()..self.next_id()).find(is_pending);
+        self.lowest_id.set(lowest_id.unwrap_or(self.next_id()));
+        self.lowest_id.get()
+    }
+
+    #[inline]
+    pub(crate) fn len(&self) -> usize {
+        self.entries.borrow().len()
+    }
+}
+
 impl<M, R> Default for PendingRequests<M, R> {
     fn default() -> Self {
-        let last_id = Cell::new(runtime::random_u64() >> 1);
-        PendingRequests { lowest_id: last_id.clone(), last_id, entries: RefCell::default() }
+        // With a random start, a reply to an earlier process matches no request.
+        PendingRequests { table: InFlight::new(runtime::random_u64() >> 1) }
     }
 }
 
 impl<M, R> PendingRequests<M, R> {
-    /// Returns the request's id, which is higher than all earlier ones, and the receiver of its reply.
-    /// The channel closes if the request is removed without a reply.
+    /// Returns the request's id and the receiver of its reply. The channel closes if the request is removed without
+    /// a reply.
     #[inline]
     pub(crate) fn register(&self, request: M) -> (u64, oneshot::Receiver<R>) {
-        self.last_id.update(|id| id + 1);
-        let (id, (sender, receiver)) = (self.last_id.get(), oneshot::channel());
-        let entry = Entry { id, request, sender };
-        self.entries.borrow_mut().insert_unique(hash(id), entry, |entry| hash(entry.id));
-        (id, receiver)
+        let (sender, receiver) = oneshot::channel();
+        (self.table.insert((request, sender)), receiver)
     }
 
     pub(crate) fn guard(&self, id: u64) -> PendingGuard<'_, M, R> {
@@ -62,47 +120,20 @@ impl<M, R> PendingRequests<M, R> {
 
     #[inline]
     pub(crate) fn remove(&self, id: u64) -> Option<oneshot::Sender<R>> {
-        let mut entries = self.entries.borrow_mut();
-        Some(entries.find_entry(hash(id), |entry| entry.id == id).ok()?.remove().0.sender)
+        Some(self.table.remove(id)?.1)
     }
 
     pub(crate) fn with<T>(&self, id: u64, action: impl FnOnce(&mut M) -> T) -> Option<T> {
-        let mut entries = self.entries.borrow_mut();
-        entries.find_mut(hash(id), |entry| entry.id == id).map(|entry| action(&mut entry.request))
+        self.table.with(id, |(request, _)| action(request))
     }
 
     /// Removes the other requests without a reply.
     pub(crate) fn retain(&self, is_kept: impl Fn(&mut M) -> bool) {
-        self.complete_unless(is_kept, |_, _| None);
-    }
-
-    /// Removes the other requests, oldest first, which does not depend on the table's layout. Each gets the
-    /// reply for its id, if there is one.
-    pub(crate) fn complete_unless(
-        &self,
-        is_kept: impl Fn(&mut M) -> bool,
-        reply_for: impl Fn(u64, &M) -> Option<R>,
-    ) {
-        let mut removed: Vec<Entry<M, R>> =
-            self.entries.borrow_mut().extract_if(|entry| !is_kept(&mut entry.request)).collect();
-        removed.sort_unstable_by_key(|entry| entry.id);
-        for Entry { id, request, sender } in removed {
-            if let Some(reply) = reply_for(id, &request) {
-                let _cancelled = sender.send(reply);
-            }
-        }
-    }
-
-    /// Returns the id of the oldest pending request, or else that of the next one.
-    pub(crate) fn lowest_id(&self) -> u64 {
-        let (entries, next_id) = (self.entries.borrow(), self.last_id.get() + 1);
-        let is_pending = |id: &u64| entries.find(hash(*id), |entry| entry.id == *id).is_some();
-        self.lowest_id.set((self.lowest_id.get()..next_id).find(is_pending).unwrap_or(next_id));
-        self.lowest_id.get()
+        self.table.remove_unless(|(request, _)| is_kept(request));
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.entries.borrow().len()
+        self.table.len()
     }
 }
 

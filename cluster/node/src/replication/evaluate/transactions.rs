@@ -1,20 +1,25 @@
 //! Evaluates a transaction into the writes and conditions of one entry.
 
 use std::collections::BTreeSet;
+use std::hash::BuildHasher;
 
 use bytes::Bytes;
 use evenkeel_core::placement::slots::{self, SLOT_COUNT};
 use evenkeel_core::planted::PlantedBug;
+use evenkeel_engine::ValueType;
+use evenkeel_engine::limits::VALUE_SIZE_MAX;
 use evenkeel_wire::reply::Reply;
+use foldhash::fast::FixedState;
 use smallvec::SmallVec;
 
 use super::Draft;
-use crate::command::Statement;
+use crate::command::properties::PLAIN_SET;
 use crate::command::transaction::{Destination, Environment, StoredKeys, Transaction};
-use crate::diagnostics::observe::digest;
+use crate::command::{OwnedInvocation, Statement};
 use crate::encoding::bounds::has_key;
 use crate::encoding::refusal::Limit;
-use crate::evaluation::REPLY_SIZE_MAX;
+use crate::evaluation::hidden_keys::is_hidden;
+use crate::evaluation::{REPLY_SIZE_MAX, View, Write};
 use crate::replication::group::Group;
 use crate::state_machine::{GroupView, Missing, ShardKeys};
 
@@ -82,17 +87,29 @@ impl Draft<'_> {
         batch: &Transaction,
         view: &GroupView<'_>,
     ) -> Result<Reply, Missing> {
-        let mut hashes = SmallVec::<[u64; 32]>::from_iter(
-            batch.commands().flat_map(|it| it.keys()).map(|key| digest(0, key)),
-        );
+        let mut hashes = SmallVec::<[u64; 32]>::new();
+        for command in batch.commands() {
+            let Some(key) = command.single_key() else {
+                return self.run_transaction(group, batch, view);
+            };
+            hashes.push(FixedState::default().hash_one(key));
+        }
         hashes.sort_unstable();
         if hashes.windows(2).any(|it| it[0] == it[1]) {
             return self.run_transaction(group, batch, view);
         }
+
+        let has_plain_puts =
+            view.default_ttl_ms() == 0 && self.targets.is_none() && !self.feed.is_wanted();
         self.writes.reserve(hashes.len());
         let mut replies = Vec::with_capacity(hashes.len());
         for statement in &batch.statements {
-            if let Statement::Command(command) = statement {
+            let Statement::Command(command) = statement else { continue };
+            if let Some(put) = plain_put(command).filter(|_| has_plain_puts) {
+                self.writes.push(put);
+                self.may_add = true;
+                replies.push(Reply::OK);
+            } else {
                 replies.push(self.run(command, view)?);
             }
         }
@@ -111,4 +128,18 @@ impl Draft<'_> {
         }
         Err(Missing::Values(missing.into_iter().collect()))
     }
+}
+
+/// Returns the write of a `SET` without options, unless its handler must check the key or divide the value.
+#[inline]
+fn plain_put(command: &OwnedInvocation) -> Option<Write> {
+    let [_, key, value] = command.arguments() else { return None };
+    let is_plain =
+        command.borrowed().has(PLAIN_SET) && !is_hidden(key) && value.len() <= VALUE_SIZE_MAX;
+    is_plain.then(|| Write::Put {
+        key: key.clone(),
+        value: value.clone(),
+        value_type: ValueType::STRING,
+        expires_at_ms: 0,
+    })
 }

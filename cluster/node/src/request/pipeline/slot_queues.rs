@@ -5,6 +5,7 @@
 
 use evenkeel_core::planted::PlantedBug;
 use hashbrown::HashTable;
+use hashbrown::hash_table::Entry;
 use smallvec::SmallVec;
 
 use super::{Kind, Slots};
@@ -27,7 +28,11 @@ pub(super) enum Stage {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct SlotQueues(HashTable<Queue>);
+pub(super) struct SlotQueues {
+    queues: HashTable<Queue>,
+    /// The number of places behind the first of a queue.
+    shared_count: usize,
+}
 
 #[derive(Debug)]
 struct Queue {
@@ -51,8 +56,9 @@ impl SlotQueues {
         self.of(slots).all(|queue| queue.commands[..queue.position(id)].iter().rev().all(allows))
     }
 
+    #[inline]
     pub(super) fn has_earlier(&self, id: u64, slots: &Slots) -> bool {
-        self.of(slots).any(|queue| queue.commands[0].0 < id)
+        self.shared_count != 0 && self.of(slots).any(|queue| queue.commands[0].0 < id)
     }
 
     pub(super) fn has_waiting(&self, slot: u16) -> bool {
@@ -67,49 +73,75 @@ impl SlotQueues {
         })
     }
 
+    /// Adds a command if its hash slot has no other, and returns whether it did.
+    #[inline]
+    pub(super) fn add_first(&mut self, id: u64, slot: u16, stage: Stage) -> bool {
+        let entry = self.queues.entry(hash(slot), |it| it.slot == slot, |it| hash(it.slot));
+        let Entry::Vacant(entry) = entry else { return false };
+        entry.insert(Queue { slot, commands: SmallVec::from_buf([(id, stage)]) });
+        true
+    }
+
     /// Changes the stage of a command, or appends a new command. Returns the stage of the one before it.
     pub(super) fn set(&mut self, id: u64, slots: &Slots, stage: Stage) -> Option<Stage> {
         let mut previous = None;
         for &slot in slots.as_slice() {
-            let entry = self.0.entry(hash(slot), |it| it.slot == slot, |it| hash(it.slot));
-            let queue = entry.or_insert(Queue { slot, commands: SmallVec::new() }).into_mut();
+            let Some(queue) = self.queues.find_mut(hash(slot), |it| it.slot == slot) else {
+                self.add_first(id, slot, stage);
+                previous = None;
+                continue;
+            };
+
             let position = queue.position(id);
             previous = queue.commands[..position].last().map(|it| it.1);
-            match queue.commands.get_mut(position) {
-                Some(command) => command.1 = stage,
-                None => queue.commands.push((id, stage)),
+            if let Some(command) = queue.commands.get_mut(position) {
+                command.1 = stage;
+            } else {
+                queue.commands.push((id, stage));
+                self.shared_count += 1;
             }
         }
         previous
     }
 
+    #[inline]
     pub(super) fn remove(&mut self, id: u64, slots: &Slots) {
         for &slot in slots.as_slice() {
-            let entry = self.0.find_entry(hash(slot), |it| it.slot == slot);
+            let entry = self.queues.find_entry(hash(slot), |it| it.slot == slot);
             let mut entry = entry.expect("an unfinished command is in its queues");
-            match entry.get_mut() {
-                queue if 1 < queue.commands.len() => _ = queue.commands.remove(queue.position(id)),
-                _ => _ = entry.remove(),
+            let queue = entry.get_mut();
+            if 1 < queue.commands.len() {
+                queue.commands.remove(queue.position(id));
+                self.shared_count -= 1;
+            } else {
+                entry.remove();
             }
         }
-        if self.0.is_empty() && RETAINED_SLOT_COUNT < self.0.capacity() {
-            self.0 = HashTable::new();
+        if self.queues.is_empty() && RETAINED_SLOT_COUNT < self.queues.capacity() {
+            self.queues = HashTable::new();
         }
     }
 
     #[cfg(test)]
     pub(super) fn len(&self) -> usize {
-        self.0.iter().map(|queue| queue.commands.len()).sum()
+        self.queues.iter().map(|queue| queue.commands.len()).sum()
     }
 
     fn of(&self, slots: &Slots) -> impl Iterator<Item = &Queue> {
-        slots.as_slice().iter().filter_map(|&slot| self.0.find(hash(slot), |it| it.slot == slot))
+        slots
+            .as_slice()
+            .iter()
+            .filter_map(|&slot| self.queues.find(hash(slot), |it| it.slot == slot))
     }
 }
 
 impl Queue {
+    #[inline]
     fn position(&self, id: u64) -> usize {
-        self.commands.partition_point(|(earlier, _)| *earlier < id)
+        match &self.commands[..] {
+            [(only, _)] => usize::from(*only < id),
+            all => all.partition_point(|(earlier, _)| *earlier < id),
+        }
     }
 }
 

@@ -8,9 +8,18 @@ use evenkeel_engine::store::{self, Value};
 use crate::api::{Hint, KEYSPACE_CACHE, KEYSPACE_DEFAULT};
 use crate::context::Shards;
 use crate::diagnostics::bugs::{Bug, planted};
+use crate::replication::Group;
 use crate::request::pipeline::PipelineOrder;
+use crate::router::cold_value::ValueLocation;
 use crate::router::dispatch::Router;
 use crate::state_machine::{Moment, is_expired};
+
+/// What a `GET` has found without an evaluation.
+pub(crate) enum Lookup<T> {
+    /// The caller has got the value, or has learned that the key is absent.
+    Taken(T),
+    OnDisk(ValueLocation),
+}
 
 impl Router {
     /// Serves `GET` without building a `Reply`: passes the value, or `None` for an
@@ -21,29 +30,60 @@ impl Router {
     pub(crate) fn get_now<T>(
         &self,
         shards: Shards,
+        slot: u16,
         key: &[u8],
         order: &PipelineOrder,
         take: impl FnOnce(Option<&[u8]>) -> T,
     ) -> Option<T> {
-        if !order.is_idle() {
+        let number = self.group_of_key(shards, slot, key);
+        if !order.may_read_at_once(number) {
             return None; // This read must finish after earlier commands, which may be retried.
         }
-        let slot = slots::slot(key);
-        let group = self.groups.get(self.group_of_key(shards, slot, key));
+        let group = self.groups.get(number);
         if shards.are_ranges() {
             let held = group.bounds(&self.context)?.held;
             (!held.start.is_after(key) && held.end.is_after(key)).then_some(())?;
         }
-        let now = Moment::now();
-        let has_lease = group.lease_holds(now.micros());
-        let now_ms = match has_lease {
-            true => group.time_ms_at(now),
-            false => self.follower_reads.stale_read_time_ms(&group, order)?,
+
+        let found = match self.time_under_lease(&group) {
+            Some(now_ms) => self.look_up(&group, slot, key, now_ms, take)?,
+            None => {
+                let now_ms = self.follower_reads.stale_read_time_ms(&group, order)?;
+                let found = self.look_up(&group, slot, key, now_ms, take)?;
+                if matches!(found, Lookup::Taken(_)) {
+                    self.follower_reads.count_local_read();
+                }
+                found
+            }
         };
+        if let Lookup::Taken(taken) = found { Some(taken) } else { None }
+    }
+
+    /// Returns the group's time if this node may serve its reads as the leader.
+    #[inline]
+    pub(super) fn time_under_lease(&self, group: &Group) -> Option<u64> {
+        let now = group.is_leader().then(Moment::now)?;
+        group.lease_holds(now.micros()).then(|| {
+            self.leader.observe_lease(group);
+            group.time_ms_at(now)
+        })
+    }
+
+    /// Looks up a string in the applied state. Returns `None` if the `GET` needs an evaluation.
+    #[inline]
+    pub(super) fn look_up<T>(
+        &self,
+        group: &Group,
+        slot: u16,
+        key: &[u8],
+        now_ms: u64,
+        take: impl FnOnce(Option<&[u8]>) -> T,
+    ) -> Option<Lookup<T>> {
         let mut store = self.storage.store_of_mut(group.number());
         if store.may_be_spilled(slot, key) || group.machine().transactions.blocks_read(slot) {
             return None;
         }
+
         let (found, value_type) = store.get_typed(slot, key).unzip();
         let value = match found {
             None => None,
@@ -56,15 +96,15 @@ impl Router {
             }
             Some(found) => match found.value {
                 Value::Memory(value) => Some(value),
-                Value::Log(..) => return None,
+                Value::Log(record, operation) => {
+                    let group = group.number();
+                    return Some(Lookup::OnDisk(ValueLocation::new(
+                        group, record, operation, &found,
+                    )));
+                }
             },
         };
-        if has_lease {
-            self.leader.observe_lease(&group);
-        } else {
-            self.follower_reads.count_local_read();
-        }
-        Some(take(value))
+        Some(Lookup::Taken(take(value)))
     }
 
     #[inline]

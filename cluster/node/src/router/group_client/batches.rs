@@ -4,35 +4,36 @@
 //! lock, the disk read or the space of another.
 //!
 //! Waiting for the end of the round costs a task, so writes start at once while recent batches were too small to
-//! pay for that.
+//! pay for that. On a busy node, a batch stays open while the previous one of its shard is in flight.
 //!
 //! **Invariant.** A write follows an earlier one of its connection and hash slot only in the same batch, or once
 //! that one is logged.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::time::Duration;
 
 use evenkeel_core::planted::PlantedBug;
 use evenkeel_core::probes::Probe;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::error::{ErrorKind, Outcome, RequestError};
 use evenkeel_wire::reply::Reply;
-use futures_util::FutureExt;
+use foldhash::fast::FixedState;
 use futures_util::future::join_all;
-use tokio::sync::oneshot;
+use hashbrown::HashMap;
 
 use super::GroupClient;
 use super::call::{GroupCall, Member};
-use crate::api::PendingReply;
+use crate::api::{Started, Ticket};
 use crate::command::properties::{CONSUMES, WRITES_ARGUMENTS};
 use crate::command::transaction::Transaction;
 use crate::command::{Invocation, OwnedInvocation, Statement};
 use crate::config::ClusterMode;
 use crate::context::Feature;
-use crate::diagnostics::buggify::{BuggifyPoint, buggify_at};
+use crate::diagnostics::buggify::{BuggifyPoint, batch_limit, buggify_at};
 use crate::diagnostics::observe::digest;
-use crate::request::pipeline::{Caller, Entry, Kind, Permit, Slots};
+use crate::request::pipeline::{Caller, Entry, Kind, Permit, PipelineOrder, Slots};
+use crate::request::slice::{OpenSlice, Responder};
 use crate::request::split::stopping_error;
 use crate::task::{Request, Task, WriteClass};
 
@@ -43,6 +44,11 @@ const SIZE_MAX: usize = 3 * 1024;
 const SMALL_SIZE_MAX: usize = 192;
 /// Groups share this many records of their latest key.
 const RECENT_KEY_COUNT: usize = 32;
+/// Groups share this many counts of their batches in flight.
+const BUCKET_COUNT: usize = 256;
+/// With fewer writes in flight, a wait would cost more latency than it saves work.
+const BUSY_WRITE_COUNT: usize = 64;
+const OPEN_TIME_MAX: Duration = Duration::from_millis(1);
 /// Changes of `Batches::credit`. A write that starts at once adds 1, so batches are tried again.
 const BATCH_COST: i32 = 32;
 const SHARED_WRITE_GAIN: i32 = 64;
@@ -53,8 +59,13 @@ type BatchId = u64;
 
 #[derive(Default, evenkeel_derive::Tables)]
 pub(super) struct Batches {
-    open: RefCell<BTreeMap<BatchId, Batch>>,
+    open: RefCell<OpenBatches>,
     has_task: Cell<bool>,
+    has_timer: Cell<bool>,
+    /// The number of batches in flight, for the groups that share each index.
+    in_flight_counts: [[Cell<u32>; 32]; BUCKET_COUNT / 32],
+    /// The number of all batches in flight.
+    sent_count: Cell<usize>,
     /// Writes are batched unless this is negative.
     credit: Cell<i32>,
     /// The writes in flight that share the request id of another.
@@ -62,12 +73,19 @@ pub(super) struct Batches {
     recent_keys: [Cell<u32>; RECENT_KEY_COUNT],
 }
 
-#[derive(Default)]
+#[derive(Default, evenkeel_derive::Tables)]
+struct OpenBatches {
+    /// In the order of their first writes, unless one has been removed.
+    all: Vec<Batch>,
+    positions: HashMap<BatchId, usize, FixedState>,
+}
+
 struct Batch {
+    id: BatchId,
     statements: Vec<Statement>,
     /// Empty if the writes are the node's own.
     members: Vec<Member>,
-    senders: Vec<oneshot::Sender<Reply>>,
+    responders: Vec<Responder>,
     size: usize,
 }
 
@@ -75,67 +93,125 @@ struct Batch {
 struct Write {
     statement: Statement,
     member: Member,
-    sender: oneshot::Sender<Reply>,
+    responder: Responder,
+}
+
+impl Batches {
+    fn in_flight_count(&self, group: u32) -> &Cell<u32> {
+        &self.in_flight_counts.as_flattened()[group as usize % BUCKET_COUNT]
+    }
+}
+
+impl OpenBatches {
+    #[inline]
+    fn get_or_open(&mut self, id: BatchId) -> &mut Batch {
+        let position = *self.positions.entry(id).or_insert(self.all.len());
+        if position == self.all.len() {
+            let (statements, members, responders) = Default::default();
+            self.all.push(Batch { id, statements, members, responders, size: 0 });
+        }
+        &mut self.all[position]
+    }
+
+    fn remove(&mut self, id: BatchId) -> Option<Batch> {
+        let position = self.positions.remove(&id)?;
+        let batch = self.all.swap_remove(position);
+        if let Some(moved) = self.all.get(position) {
+            self.positions.insert(moved.id, position);
+        }
+        Some(batch)
+    }
+
+    fn remove_unless(&mut self, is_kept: impl Fn(&Batch) -> bool) -> Vec<Batch> {
+        let removed = self.all.extract_if(.., |batch| !is_kept(batch)).collect();
+        self.positions.clear();
+        self.positions.extend(self.all.iter().map(|batch| batch.id).zip(0..));
+        removed
+    }
 }
 
 impl Batch {
+    fn group(&self) -> u32 {
+        (self.id >> 32) as u32
+    }
+
     fn into_writes(self) -> impl Iterator<Item = Write> {
-        assert!(self.members.len() == self.senders.len(), "only the writes of clients run alone");
-        let parts = self.statements.into_iter().zip(self.members).zip(self.senders);
-        parts.map(|((statement, member), sender)| Write { statement, member, sender })
+        assert!(
+            self.members.len() == self.responders.len(),
+            "only the writes of clients run alone"
+        );
+        let parts = self.statements.into_iter().zip(self.members).zip(self.responders);
+        parts.map(|((statement, member), responder)| Write { statement, member, responder })
     }
 }
 
 impl GroupClient {
-    /// Returns the batch that a write may join. Writes of small strings share one. Others are joined only with
-    /// those of their key, whose value is then logged once.
+    /// Returns the batch that a write of one key may join. Writes of small strings share one. Others are joined only
+    /// with those of their key, whose value is then logged once.
     #[inline]
-    pub(crate) fn batch_for(&self, group: u32, command: &Invocation<'_>) -> Option<BatchId> {
+    pub(crate) fn batch_for(
+        &self,
+        group: u32,
+        key: &[u8],
+        command: &Invocation<'_>,
+    ) -> Option<BatchId> {
         if self.batches.credit.get() < 0 && !buggify_at(BuggifyPoint::KeyByKey, "batch-credit") {
             self.batches.credit.update(|credit| credit + 1);
             return None;
         }
         // A consumer's allowance in a full keyspace must not admit the writes of others, and a batch is a
         // transaction, in which leases do not work.
-        if command.has(CONSUMES) || command.is_on_leases() {
+        let size = command.arguments.size();
+        if command.has(CONSUMES) || command.is_on_leases() || SIZE_MAX <= size {
             return None;
         }
-        let size: usize = command.arguments.iter().map(<[u8]>::len).sum();
-        let mut keys = command.keys();
-        let key = keys.next()?;
-        if keys.next().is_some() || SIZE_MAX <= size {
-            return None;
-        }
+
         let is_redirected = self.context.config().mode == ClusterMode::Redirect
             && !self.groups.get(group).is_leader();
         if command.returns_values() || is_redirected || !self.context.supports(Feature::Batches) {
             return None;
         } else if size <= SMALL_SIZE_MAX && command.has(WRITES_ARGUMENTS) {
-            return Some(u64::from(group) << 32);
+            return Some(batch_of_strings(group));
         }
+
         let hash = digest(0, key) as u32 | 1;
         let is_hot =
             self.batches.recent_keys[group as usize % RECENT_KEY_COUNT].replace(hash) == hash;
-        is_hot.then_some(u64::from(group) << 32 | u64::from(hash))
+        is_hot.then_some(batch_of_strings(group) | u64::from(hash))
     }
 
     /// Starts a write once its pipeline allows that.
+    #[inline]
     pub(crate) fn write_in_batch(
         self: &Rc<Self>,
         id: BatchId,
         command: OwnedInvocation,
-        slots: Slots,
-        caller: Caller,
-    ) -> PendingReply {
-        let or_stopping = |reply: Result<Reply, _>| reply.unwrap_or_else(|_| stopping_error());
-        let mut receiver = match caller.order.enter(Kind::Batched(id), slots) {
+        slot: u16,
+        order: &PipelineOrder,
+    ) -> Started {
+        let caller = Caller::new(order);
+        if let Some(permit) = order.enter_free_slot(slot, Some(id)) {
+            return Started::Sliced(self.join_as(
+                id,
+                command,
+                Member { permit, caller, is_first: true },
+            ));
+        }
+
+        let member_of = move |permit: Permit, caller| Member {
+            is_first: permit.set_batched(id),
+            permit,
+            caller,
+        };
+        let mut receiver = match order.enter(Kind::Batched(id), Slots::One(slot)) {
             Entry::Now(permit) => {
-                return Box::pin(self.join(id, command, Some((permit, caller))).map(or_stopping));
+                return Started::Sliced(self.join_as(id, command, member_of(permit, caller)));
             }
             Entry::Later(receiver) => receiver,
         };
-        let (this, caller) = (Rc::clone(self), caller.queued());
-        Box::pin(async move {
+        let this = Rc::clone(self);
+        let caller = caller.queued();
+        Started::Pending(Box::pin(async move {
             let permit = loop {
                 let Ok(permit) = receiver.await else { return stopping_error() };
                 // The batch of the earlier write may have closed since the permit was granted.
@@ -144,8 +220,8 @@ impl GroupClient {
                     Entry::Later(later) => receiver = later,
                 }
             };
-            or_stopping(this.join(id, command, Some((permit, caller))).await)
-        })
+            this.join_as(id, command, member_of(permit, caller)).await
+        }))
     }
 
     /// Like `write`, in a group that no client writes to. Concurrent writes are not ordered.
@@ -158,10 +234,12 @@ impl GroupClient {
         let mut owned = command()?;
         // A batch is admitted as a put, and a write that frees space must not wait as one.
         if matches!(class, WriteClass::Put | WriteClass::Copy)
-            && let Some(id) = self.batch_for(group, &owned.borrowed())
+            && let Some(key) = owned.borrowed().single_key()
+            && let Some(id) = self.batch_for(group, key, &owned.borrowed())
         {
-            let reply = self.join(id, owned, None).await;
-            match reply.map_err(|_| ErrorKind::Stopping.error(""))? {
+            let (ticket, responder) = OpenSlice::default().add(None);
+            self.join(id, owned, None, responder);
+            match ticket.await {
                 reply if reply.is_error() && is_declined(&reply) => owned = command()?,
                 reply => return reply.into_result(),
             }
@@ -169,84 +247,129 @@ impl GroupClient {
         self.write(group, Task::Command(owned), class).await.into_result()
     }
 
+    /// Starts all open batches, so that no later command of their connections starts first or waits for them.
+    #[inline]
+    pub(crate) fn close_batches(self: &Rc<Self>) {
+        if !self.batches.open.borrow().all.is_empty() {
+            self.close_unless(|_| false);
+        }
+    }
+
+    #[inline]
+    fn join_as(self: &Rc<Self>, id: BatchId, command: OwnedInvocation, member: Member) -> Ticket {
+        let (ticket, responder) = member.caller.order.add_to_slice(None);
+        self.join(id, command, Some(member), responder);
+        ticket
+    }
+
+    #[inline]
     fn join(
         self: &Rc<Self>,
         id: BatchId,
         command: OwnedInvocation,
-        client: Option<(Permit, Caller)>,
-    ) -> oneshot::Receiver<Reply> {
-        let ((sender, receiver), mut open) = (oneshot::channel(), self.batches.open.borrow_mut());
-        let batch = open.entry(id).or_default();
+        member: Option<Member>,
+        responder: Responder,
+    ) {
+        let mut open = self.batches.open.borrow_mut();
+        let batch = open.get_or_open(id);
         batch.size += command.arguments().iter().map(|it| it.len()).sum::<usize>();
         batch.statements.push(Statement::Command(command));
-        if let Some((permit, caller)) = client {
-            batch.members.push(Member { is_first: permit.set_batched(id), permit, caller });
+        if let Some(member) = member {
+            batch.members.push(member);
         }
-        batch.senders.push(sender);
-        if COUNT_MAX <= batch.senders.len() || SIZE_MAX <= batch.size {
-            drop(open);
-            self.close_batches();
+        batch.responders.push(responder);
+        let is_full = COUNT_MAX <= batch.responders.len() || SIZE_MAX <= batch.size;
+        drop(open);
+
+        if is_full {
+            self.close_one(id);
         } else if !self.batches.has_task.replace(true) {
-            let this = Rc::clone(self);
             // A new task runs after the connections that are ready now.
-            drop(runtime::spawn(async move {
-                this.batches.has_task.set(false);
-                this.close_batches();
-            }));
-        }
-        receiver
-    }
-
-    /// Starts all open batches, so that no later write of their connections starts first.
-    #[inline]
-    pub(crate) fn close_batches(self: &Rc<Self>) {
-        if !self.batches.open.borrow().is_empty() {
-            self.batches.open.take().into_iter().for_each(|(id, batch)| self.close(id, batch));
+            drop(runtime::spawn(Rc::clone(self).end_round()));
         }
     }
 
-    fn close(self: &Rc<Self>, id: BatchId, batch: Batch) {
-        let group = (id >> 32) as u32;
-        let shared_count = batch.senders.len() - 1;
+    /// Starts the batches of this round. Those that stay open wait for at most `OPEN_TIME_MAX`.
+    async fn end_round(self: Rc<Self>) {
+        let batches = &self.batches;
+        batches.has_task.set(false);
+        let is_busy = batch_limit(BUSY_WRITE_COUNT, "busy-writes")
+            <= batches.shared_count.get() + batches.sent_count.get();
+        self.close_unless(|batch| {
+            let group = batch.group();
+            is_busy
+                && batch.id == batch_of_strings(group)
+                && batches.in_flight_count(group).get() != 0
+        });
+
+        if !batches.open.borrow().all.is_empty() && !batches.has_timer.replace(true) {
+            runtime::sleep(OPEN_TIME_MAX).await;
+            batches.has_timer.set(false);
+            self.close_batches();
+        }
+    }
+
+    fn close_unless(self: &Rc<Self>, is_kept: impl Fn(&Batch) -> bool) {
+        let closed = self.batches.open.borrow_mut().remove_unless(is_kept);
+        closed.into_iter().for_each(|batch| self.close(batch));
+    }
+
+    fn close_one(self: &Rc<Self>, id: BatchId) {
+        let batch = self.batches.open.borrow_mut().remove(id);
+        batch.into_iter().for_each(|batch| self.close(batch));
+    }
+
+    fn close(self: &Rc<Self>, batch: Batch) {
+        let group = batch.group();
+        let shared_count = batch.responders.len() - 1;
         let gain = SHARED_WRITE_GAIN * shared_count as i32 - BATCH_COST;
         self.batches.credit.update(|credit| (credit + gain).clamp(-CREDIT_MAX, CREDIT_MAX));
+
         if shared_count == 0 && !batch.members.is_empty() {
             let write = batch.into_writes().next().expect("the batch has one write");
-            return drop(runtime::spawn(self.start_alone(group, write)));
+            let in_flight = BatchInFlight::new(self, group, 0);
+            let answered = self.start_alone(group, write);
+            return drop(runtime::spawn(async move {
+                answered.await;
+                in_flight.end();
+            }));
         }
         // The writes of a batch share the deadline of the newest.
         if batch.members.iter().any(|member| self.is_overdue(group, &member.caller)) {
             return self.run_each(group, batch);
         }
+
         Probe::WritesBatched.reach();
-        self.batches.shared_count.update(|count| count + shared_count);
-        let Batch { statements, members, mut senders, size } = batch;
+        let in_flight = BatchInFlight::new(self, group, shared_count);
+        let Batch { id, statements, members, responders, size } = batch;
         let task = Task::Transaction(Transaction::of(statements));
         let request = Request { is_batch: true, ..Request::new(group, task) };
         let result = GroupCall::new(self, request, true).start_batch(members);
-        let this = Rc::clone(self);
         drop(runtime::spawn(async move {
-            let all_disconnected = async {
-                for sender in &mut senders {
-                    sender.closed().await;
-                }
-            };
-            let result = runtime::either(result, all_disconnected).await;
-            this.batches.shared_count.update(|count| count - shared_count);
-            let runtime::Either::Left((reply, statements, members)) = result else { return };
-            match reply {
-                Reply::Array(replies) => {
-                    senders.into_iter().zip(replies).for_each(|(to, reply)| drop(to.send(reply)))
-                }
-                error if members.is_empty() || !is_declined(&error) => {
-                    senders.into_iter().for_each(|to| drop(to.send(error.clone())))
-                }
-                _ => {
-                    Probe::BatchDeclined.reach();
-                    this.run_each(group, Batch { statements, members, senders, size });
-                }
+            let result = runtime::either(result, Responder::all_abandoned(&responders)).await;
+            if let runtime::Either::Left((reply, statements, members)) = result {
+                in_flight
+                    .client
+                    .distribute(Batch { id, statements, members, responders, size }, reply);
             }
+            in_flight.end();
         }));
+    }
+
+    /// Gives the writes their replies, or runs each alone if the batch was declined.
+    fn distribute(self: &Rc<Self>, batch: Batch, reply: Reply) {
+        match reply {
+            Reply::Array(replies) => {
+                batch.responders.into_iter().zip(replies).for_each(|(to, reply)| to.answer(reply));
+            }
+            error if batch.members.is_empty() || !is_declined(&error) => {
+                batch.responders.into_iter().for_each(|to| to.answer(error.clone()));
+            }
+            _ => {
+                Probe::BatchDeclined.reach();
+                self.run_each(batch.group(), batch);
+            }
+        }
     }
 
     /// Returns whether a write has waited in its pipeline for a whole timeout without a quorum.
@@ -280,7 +403,7 @@ impl GroupClient {
                     if !write.member.permit.may_run(Kind::Write) {
                         join_all(started.drain(..)).await;
                     }
-                    if write.sender.is_closed() {
+                    if write.responder.is_abandoned() {
                         return;
                     }
                     started.push(runtime::spawn(this.start_alone(group, write)));
@@ -291,20 +414,48 @@ impl GroupClient {
 
     /// The write is given up if its client disconnects.
     fn start_alone(self: &Rc<Self>, group: u32, write: Write) -> impl Future<Output = ()> + use<> {
-        let Write { statement: Statement::Command(command), member, mut sender } = write else {
+        let Write { statement: Statement::Command(command), member, responder } = write else {
             unreachable!("a batch has only commands")
         };
         let request = Request::new(group, Task::Command(command));
         let mut call = GroupCall::new(self, request, true).with_caller(member.caller);
         call.position.permit = Some(member.permit);
-        let execution = call.start();
-        async move {
-            let reply = execution.reply();
-            if let runtime::Either::Left(reply) = runtime::either(reply, sender.closed()).await {
-                let _disconnected = sender.send(reply);
-            }
+        responder.answer_with(call.start().reply())
+    }
+}
+
+/// Counts a batch from its start to its reply.
+struct BatchInFlight {
+    client: Rc<GroupClient>,
+    group: u32,
+    shared_count: usize,
+}
+
+impl BatchInFlight {
+    fn new(client: &Rc<GroupClient>, group: u32, shared_count: usize) -> BatchInFlight {
+        let batches = &client.batches;
+        batches.sent_count.update(|count| count + 1);
+        batches.shared_count.update(|count| count + shared_count);
+        batches.in_flight_count(group).update(|count| count + 1);
+        BatchInFlight { client: Rc::clone(client), group, shared_count }
+    }
+
+    /// Starts the batch that has stayed open for this one.
+    fn end(self) {
+        let batches = &self.client.batches;
+        batches.sent_count.update(|count| count - 1);
+        batches.shared_count.update(|count| count - self.shared_count);
+        batches.in_flight_count(self.group).update(|count| count - 1);
+
+        // A round that has begun closes its batches itself.
+        if batches.has_timer.get() && !batches.has_task.get() {
+            self.client.close_one(batch_of_strings(self.group));
         }
     }
+}
+
+fn batch_of_strings(group: u32) -> BatchId {
+    u64::from(group) << 32
 }
 
 /// Returns whether the error of a batch shows that it had no effect, and its writes may succeed alone.

@@ -544,8 +544,9 @@ impl ShardCall for GroupCall {
             }
         };
         let served_by = matches!(answer, ForwardResult::Reply(_)).then_some(leader);
-        for caller in self.position.callers().filter(|_| served_by.is_some()) {
-            caller.order.record_remote_reply();
+        if served_by.is_some() {
+            let now_us = runtime::clock::monotonic_us();
+            self.position.callers().for_each(|caller| caller.order.record_remote_reply(now_us));
         }
         self.client.client_sessions.borrow_mut().get_mut(self.request.group).leader = served_by;
         // Only these two replies guarantee that the other node did not log the request.

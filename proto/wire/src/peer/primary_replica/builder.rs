@@ -3,7 +3,7 @@
 
 use alloc::vec::Vec;
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use prost::Message as _;
 
 use super::{Message, REQUESTS, RESPONSES, Relayed, Request, Requests, Responses};
@@ -15,6 +15,8 @@ pub(super) const VARINT: u8 = 0;
 pub(super) const LENGTH_DELIMITED: u8 = 2;
 
 const INITIAL_CAPACITY: usize = 1024;
+/// The four numbers of a `Request` fit into this many bytes.
+const HEADER_SIZE_MAX: usize = 32;
 
 /// The `arguments`, `commands` and `watches` of a `Request`.
 #[derive(Debug)]
@@ -39,11 +41,24 @@ impl EncodedWork {
     pub fn of_list(arguments: List<'_>) -> EncodedWork {
         let size = |argument: &[u8]| field_size(argument.len() as u64) + argument.len();
         let mut bytes = Vec::with_capacity(arguments.iter().map(size).sum());
-        for argument in arguments.iter() {
-            put_field(5, LENGTH_DELIMITED, argument.len() as u64, &mut bytes);
-            bytes.extend_from_slice(argument);
-        }
+        EncodedWork::append_list(arguments, &mut bytes);
         EncodedWork(bytes)
+    }
+
+    /// Like `of_list`, into a buffer.
+    #[doc(hidden)]
+    #[inline]
+    pub fn append_list(arguments: List<'_>, target: &mut Vec<u8>) {
+        arguments.for_each(|argument| {
+            put_field(5, LENGTH_DELIMITED, argument.len() as u64, target);
+            target.extend_from_slice(argument);
+        });
+    }
+
+    /// The inverse of `append_list`.
+    #[doc(hidden)]
+    pub fn arguments_of(encoded: &[u8]) -> Vec<Bytes> {
+        EncodedWork(encoded.to_vec()).decode().arguments
     }
 
     /// Encodes the command or the transaction of a request.
@@ -60,6 +75,12 @@ impl EncodedWork {
         work
     }
 
+    #[doc(hidden)]
+    #[inline]
+    pub fn as_bytes(&self) -> &[u8] {
+        &self.0
+    }
+
     /// Returns the size of the encoding, in bytes.
     #[doc(hidden)]
     #[inline]
@@ -69,7 +90,7 @@ impl EncodedWork {
 
     /// Returns a request with this work and no other field.
     pub fn decode(self) -> Request {
-        Request::decode(bytes::Bytes::from(self.0)).expect("this type holds a valid encoding")
+        Request::decode(Bytes::from(self.0)).expect("this type holds a valid encoding")
     }
 }
 
@@ -94,11 +115,29 @@ impl FrameBuilder {
         epoch: u64,
         work: &EncodedWork,
     ) {
-        let header = [id, keyspace.into(), shard.into(), epoch];
-        let size = header.map(field_size).iter().sum::<usize>() + work.0.len();
-        put_field(2, LENGTH_DELIMITED, size as u64, &mut self.body);
-        (1..).zip(header).for_each(|(tag, value)| put_field(tag, VARINT, value, &mut self.body));
-        self.body.extend_from_slice(&work.0);
+        self.add_encoded_request(id, keyspace, shard, epoch, &work.0);
+    }
+
+    /// Like `add_request`, for the bytes of an `EncodedWork`.
+    #[doc(hidden)]
+    #[inline]
+    pub fn add_encoded_request(
+        &mut self,
+        id: u64,
+        keyspace: u16,
+        shard: u16,
+        epoch: u64,
+        work: &[u8],
+    ) {
+        let mut header = [0; HEADER_SIZE_MAX];
+        let mut size = write_field(1, id, &mut header, 0);
+        size = write_field(2, keyspace.into(), &mut header, size);
+        size = write_field(3, shard.into(), &mut header, size);
+        size = write_field(4, epoch, &mut header, size);
+
+        put_field(2, LENGTH_DELIMITED, (size + work.len()) as u64, &mut self.body);
+        self.body.extend_from_slice(&header[..size]);
+        self.body.extend_from_slice(work);
     }
 
     /// Adds a `Response` to a `Responses` frame.
@@ -163,6 +202,24 @@ fn put_field(tag: u8, wire_type: u8, mut value: u64, target: &mut Vec<u8>) {
         value >>= 7;
     }
     target.push(value as u8);
+}
+
+/// Like `put_field`, for a number at an offset in an array. Returns the offset of its end.
+#[inline]
+fn write_field(
+    tag: u8,
+    mut value: u64,
+    target: &mut [u8; HEADER_SIZE_MAX],
+    mut at: usize,
+) -> usize {
+    target[at] = tag << 3 | VARINT;
+    while 0x80 <= value {
+        at += 1;
+        target[at] = value as u8 | 0x80;
+        value >>= 7;
+    }
+    target[at + 1] = value as u8;
+    at + 2
 }
 
 /// Returns the number of bytes that `put_field` appends.

@@ -1,9 +1,4 @@
-//! Finishes a `GET` whose value is on disk without a second evaluation.
-//!
-//! **Invariant.** The read takes effect at its first attempt, under the lease. The log keeps that version's value
-//! while it is read, even if the key is written meanwhile.
-
-use std::time::Duration;
+//! Finishes an ordinary `GET` whose value is on disk; see `cold_value`.
 
 use evenkeel_core::placement::slots;
 use evenkeel_engine::ValueType;
@@ -11,26 +6,15 @@ use evenkeel_engine::store::Value;
 use evenkeel_wire::reply::Reply;
 
 use super::GroupCall;
-use crate::context::Outlook;
 use crate::replication::Attempt;
 use crate::request::retry::ShardCall;
+use crate::router::cold_value::{ColdValue, ValueLocation, WAIT_MAX};
 use crate::router::local::read_validation::ReadVersions;
 use crate::state_machine::Missing;
-use crate::storage::{PendingRead, value_in};
 use crate::task::Task;
 
-/// A slower read is left to the retry loop, which follows a change of leader.
-const WAIT_MAX: Duration = Duration::from_millis(200);
-
-pub(super) struct ColdGet {
-    read: PendingRead,
-    operation: u32,
-    version: u64,
-}
-
 impl GroupCall {
-    /// Starts the disk read at once, so that those of a pipeline are submitted together.
-    pub(super) fn begin_cold_get(&self) -> Option<ColdGet> {
+    pub(super) fn begin_cold_get(&self) -> Option<ColdValue> {
         let (Attempt::Fetch(Missing::Values(_)), ReadVersions::Versions(_)) =
             self.pending_attempt.as_ref()?
         else {
@@ -42,23 +26,16 @@ impl GroupCall {
             return None;
         };
         let Value::Log(location, operation) = found.value else { return None };
-        Some(ColdGet { read: storage.begin_read(location), operation, version: found.version })
+        Some(ValueLocation::new(self.request.group, location, operation, &found).read(storage))
     }
 
     /// Also serves a read that has its reply and waits for earlier ones.
-    pub(super) async fn finish_read(&mut self, cold: Option<ColdGet>) -> Reply {
+    pub(super) async fn finish_read(&mut self, cold: Option<ColdValue>) -> Reply {
         let timeouts = self.client.context.timeouts();
         let limit = timeouts.after(WAIT_MAX);
-        if let Some(ColdGet { read, operation, version }) = cold
-            && let Some(Ok(Ok(payload))) = timeouts.wait(limit, || Outlook::INTERNAL, read).await
-            && let Some((key, value)) = self.key_of_get().zip(value_in(&payload, operation))
+        if let Some(cold) = cold
+            && let Some(value) = cold.finish(&self.client.storage, timeouts, limit).await
         {
-            self.client.storage.store_of_mut(self.request.group).fill(
-                slots::slot(key),
-                key,
-                version,
-                &value,
-            );
             self.pending_attempt =
                 Some((Attempt::Answered(Reply::Bulk(value)), ReadVersions::NotNeeded));
         }

@@ -57,7 +57,7 @@ fn a_confirmed_read_is_not_newer_than_a_remote_reply() {
             call.pending_attempt = Some((Attempt::Confirming(confirmed), ReadVersions::Unknown));
             let meanwhile = order.tick();
             if has_remote_reply {
-                order.record_remote_reply();
+                order.record_remote_reply(1);
             }
             assert!(confirm.send(ReadOutcome::Ready).is_ok());
             assert_eq!(call.lead(&call.deadline()).await, Ok(Reply::bulk("value")));
