@@ -153,6 +153,10 @@ impl RemotePrimaries {
         self.sent_count.get()
     }
 
+    pub(super) fn in_flight_count(&self) -> usize {
+        self.in_flight.len()
+    }
+
     pub(super) fn newest_map_epoch(&self) -> u64 {
         self.newest_map_epoch.get()
     }

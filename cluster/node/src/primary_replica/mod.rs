@@ -130,5 +130,6 @@ impl PrimaryReplica {
     /// Adds this module's counters to the node's status.
     pub(crate) fn report(&self, status: &mut NodeStatus) {
         status.forwarded += self.remote.sent_count();
+        status.forwards_awaited += self.remote.in_flight_count();
     }
 }

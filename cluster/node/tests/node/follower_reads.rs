@@ -184,7 +184,7 @@ fn a_dropped_forwarded_request_is_cleaned_up() {
         let mut in_flight = 0;
         for node in &nodes {
             if let Execution::Pending(mut reply) =
-                begin(node, &PipelineOrder::new(), &["GET", "key"])
+                begin(node, &PipelineOrder::new(), &["STRLEN", "key"])
             {
                 let polled = std::future::poll_fn(|context| {
                     std::task::Poll::Ready(reply.as_mut().poll(context).is_pending())
@@ -196,5 +196,24 @@ fn a_dropped_forwarded_request_is_cleaned_up() {
             }
         }
         assert_eq!(in_flight, 2);
+    });
+}
+
+/// A `GET` is forwarded in a slice, which holds it until its reply arrives.
+#[test]
+fn a_dropped_get_is_counted_until_its_leader_has_replied() {
+    runtime::block_on(async {
+        let nodes = nodes(ClusterMode::Proxy, Duration::ZERO).await;
+        set(&nodes, "key", "value").await;
+        let in_flight = || sum(&nodes, |status| status.forwards_awaited as u64);
+
+        nodes.iter().for_each(|node| drop(begin(node, &PipelineOrder::new(), &["GET", "key"])));
+        assert_eq!(in_flight(), 2);
+        let answered = async {
+            while in_flight() != 0 {
+                runtime::sleep(Duration::from_millis(1)).await;
+            }
+        };
+        runtime::timeout(Duration::from_secs(60), answered).await.expect("the leader replies");
     });
 }

@@ -322,12 +322,17 @@ mod tests {
             assert!(50 < count, "{name}: {count}");
         }
 
-        let mut probes = BTreeSet::new();
-        for Plan { faults, knobs, .. } in &plans {
-            probes.extend(faults.iter().filter_map(|it| Some(knobs.trigger_of(&it.fault)?.on)));
-            probes.extend(faults.iter().filter_map(|it| knobs.step_of(&it.fault)?.on));
+        // The rarest probes get about one seed in 1,500.
+        let mut missing = BTreeSet::from_iter(Probe::ALL.iter().map(|it| it.name()));
+        let further = (3_000..15_000).map(|seed| plan(seed, None));
+        for Plan { faults, knobs, .. } in plans.iter().cloned().chain(further) {
+            let triggers = faults.iter().filter_map(|it| Some(knobs.trigger_of(&it.fault)?.on));
+            let steps = faults.iter().filter_map(|it| knobs.step_of(&it.fault)?.on);
+            triggers.chain(steps).for_each(|name| _ = missing.remove(name));
+            if missing.is_empty() {
+                break;
+            }
         }
-        let missing = Vec::from_iter(Probe::ALL.iter().filter(|it| !probes.contains(it.name())));
         assert!(missing.is_empty(), "{missing:?}");
 
         // `Commands` has the themes of the other workloads of the model.
