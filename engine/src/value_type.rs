@@ -54,6 +54,12 @@ impl ValueType {
         self.0 & HIDDEN != 0
     }
 
+    /// Returns whether the value is a chunk. The caller may define further types of chunks above `CHUNK`.
+    #[doc(hidden)]
+    pub const fn is_chunk(self) -> bool {
+        ValueType::OWNER.0 < self.0
+    }
+
     /// Puts the type above a size. As a varint, that takes no additional byte for a string.
     pub(crate) fn join(self, size: u32) -> u64 {
         u64::from(self.0) << u32::BITS | u64::from(size)

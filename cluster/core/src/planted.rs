@@ -53,6 +53,8 @@ planted_bugs! {
     StaleMemberScanned => "node/stale-member-scanned",
     /// A compact collection loses its first element when it becomes a tree.
     ExpansionLosesElement => "node/expansion-loses-element",
+    /// The index of a tree node keeps its ranks when items are added or removed before them.
+    IndexKeepsRanks => "node/index-keeps-ranks",
     /// A replica ignores the changes to a chunk table while that is copied to it.
     CopyMissesChanges => "node/copy-misses-changes",
     /// A replica stores a root although it lacks some or all of its chunks.

@@ -205,6 +205,8 @@ probes! {
     GarbageSwept => "chunks/garbage-swept",
     /// The sweeper removes stale members from a sorted set.
     StaleMembersPurged => "chunks/stale-members-purged",
+    /// A search used the index of a tree node.
+    NodeBisected => "chunks/node-bisected",
     /// A coordinator has copied some chunks that have no root yet.
     ChunksStaged => "chunks/staged",
     /// A write waits for some of its entries before it proposes more.

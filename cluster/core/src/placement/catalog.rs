@@ -137,6 +137,9 @@ pub const VERSION_SAVE_TRAILER: u32 = 6;
 /// The first cluster version whose leaders serve `GET`s that arrive in the frames of primary-replica requests.
 #[doc(hidden)]
 pub const VERSION_SLICED_READS: u32 = 6;
+/// The first cluster version that stores the nodes of collections with indexes.
+#[doc(hidden)]
+pub const VERSION_NODE_INDEXES: u32 = 6;
 /// The highest cluster version that this release supports.
 pub const VERSION_SUPPORTED: u32 = 6;
 

@@ -490,6 +490,7 @@ impl LocalCache {
             strings: tables,
             sparse_strings: self.context.supports(Feature::LargeValues),
             compact: self.context.supports(Feature::CompactCollections),
+            indexes: self.context.supports(Feature::NodeIndexes),
             tables,
             ..Chunking::default()
         };

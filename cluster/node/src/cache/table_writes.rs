@@ -3,11 +3,14 @@
 //! **Invariant.** All tables of a command are open before its first key is written. So neither an
 //! eviction nor the order of the keys can free a table whose root is still to be put.
 
+use std::ops::Range;
+
 use evenkeel_engine::store::{ChunkTable, OpenTable, Store};
 use evenkeel_wire::peer::primary_replica::TableChange;
 use smallvec::SmallVec;
 
-use crate::evaluation::{ChunkPart, Update, hidden_keys};
+use crate::evaluation::{Update, hidden_keys};
+use crate::types::collection::split_index;
 
 /// Chunks are compared in blocks of this many bytes.
 const BLOCK_SIZE: usize = 32;
@@ -73,16 +76,32 @@ impl TableWrites {
         writes.retain(|Update { key, value, part, .. }| {
             let Some((id, number)) = hidden_keys::decode_table_chunk(key) else { return true };
             let Some(table) = &mut store.opened_table(id) else { return false };
-            let change = match (*part, value.as_deref()) {
-                (Some(ChunkPart { start, end, .. }), Some(bytes)) => (start != end
-                    || !bytes.is_empty())
-                .then_some(TableChange::Splice { number, start, end, bytes }),
-                (_, new) => difference(number, table.table().get(number), new),
-            };
-            if let Some(change) = change {
+            let mut apply = |table: &mut OpenTable<'_>, change| {
                 let fits = edit_table(table, change);
                 assert!(fits, "a change was made for the chunk that the table has");
                 listener(id, change);
+            };
+
+            let splices = match (*part, value.as_deref()) {
+                (Some(part), Some(value)) => part.splices(value),
+                (_, Some(new)) if let Some(old) = table.table().get(number) => {
+                    differences(old, new)
+                }
+                (_, Some(bytes)) => {
+                    apply(table, TableChange::Put { number, bytes });
+                    return false;
+                }
+                (_, None) => {
+                    if table.table().get(number).is_some() {
+                        apply(table, TableChange::Delete { number });
+                    }
+                    return false;
+                }
+            };
+            for (Range { start, end }, bytes) in splices {
+                if start != end || !bytes.is_empty() {
+                    apply(table, TableChange::Splice { number, start, end, bytes });
+                }
             }
             false
         });
@@ -113,24 +132,26 @@ pub(crate) fn edit_table(table: &mut OpenTable<'_>, change: TableChange<'_>) -> 
     }
 }
 
-/// Finds the change in a chunk that was written as a whole, as a transaction does.
-fn difference<'n>(
-    number: u64,
-    old: Option<&[u8]>,
-    new: Option<&'n [u8]>,
-) -> Option<TableChange<'n>> {
-    let Some(new) = new else { return old.map(|_| TableChange::Delete { number }) };
-    let Some(old) = old else { return Some(TableChange::Put { number, bytes: new }) };
+/// Finds the changes in a chunk that was written as a whole, as a transaction does. The index of a node changes apart
+/// from its entries.
+fn differences<'n>(old: &[u8], new: &'n [u8]) -> [(Range<u32>, &'n [u8]); 2] {
+    let (old_index, old_entries) = split_index(old);
+    let (new_index, new_entries) = split_index(new);
+    let (span, bytes) = difference(old_entries, new_entries);
+    let offset = old_index.len() as u32;
+    [(offset + span.start..offset + span.end, bytes), difference(old_index, new_index)]
+}
+
+fn difference<'n>(old: &[u8], new: &'n [u8]) -> (Range<u32>, &'n [u8]) {
     if old == new {
-        return None;
+        return (0..0, &[]);
     }
     let blocks = old.as_chunks::<BLOCK_SIZE>().0.iter().zip(new.as_chunks().0);
     let start = BLOCK_SIZE * blocks.take_while(|(old, new)| old == new).count();
     let (old, new) = (&old[start..], &new[start..]);
     let blocks = old.as_rchunks::<BLOCK_SIZE>().1.iter().rev().zip(new.as_rchunks().1.iter().rev());
     let kept = BLOCK_SIZE * blocks.take_while(|(old, new)| old == new).count();
-    let (end, bytes) = ((start + old.len() - kept) as u32, &new[..new.len() - kept]);
-    Some(TableChange::Splice { number, start: start as u32, end, bytes })
+    (start as u32..(start + old.len() - kept) as u32, &new[..new.len() - kept])
 }
 
 #[cfg(test)]
@@ -143,12 +164,14 @@ mod tests {
     proptest! {
         #[test]
         fn a_splice_gives_the_new_chunk_and_has_little_else(
-            parts in vec(prop_oneof![vec(0..2_u8, 0..200), vec(Just(0_u8), 0..200), Just(vec![])], 4)
+            parts in vec(prop_oneof![vec(0..2_u8, 0..200), vec(Just(0_u8), 0..200), Just(vec![])], 4),
+            index_sizes in [0..9_u8, 0..9_u8],
         ) {
-            let [mut old, new] = [1, 2].map(|at| [&parts[0][..], &parts[at], &parts[3]].concat());
-            if let Some(TableChange::Splice { start, end, bytes, .. }) = difference(0, Some(&old), Some(&new)) {
-                prop_assert!(old != new && bytes.len() < parts[2].len() + 2 * BLOCK_SIZE);
-                old.splice(start as usize..end as usize, bytes.iter().copied());
+            let index = |size: u8| if size == 0 { vec![] } else { [&[0x80, 0, size][..], &vec![size; size.into()]].concat() };
+            let [mut old, new] = [1, 2].map(|at| [&index(index_sizes[at - 1])[..], &parts[0], &parts[at], &parts[3]].concat());
+            for (span, bytes) in differences(&old, &new) {
+                prop_assert!(bytes.len() < parts[2].len() + 2 * BLOCK_SIZE);
+                old.splice(span.start as usize..span.end as usize, bytes.iter().copied());
             }
             prop_assert_eq!(old, new);
         }

@@ -2,8 +2,8 @@
 
 use evenkeel_core::placement::catalog::{
     VERSION_BULK_WORK, VERSION_COMPACT, VERSION_FOLDS, VERSION_INHERITED_EVICTION,
-    VERSION_LARGE_VALUES, VERSION_ONE_FAILURE, VERSION_RUNS, VERSION_SAVE_TRAILER,
-    VERSION_SETTINGS, VERSION_SLICED_READS, VERSION_WARM_RESTARTS,
+    VERSION_LARGE_VALUES, VERSION_NODE_INDEXES, VERSION_ONE_FAILURE, VERSION_RUNS,
+    VERSION_SAVE_TRAILER, VERSION_SETTINGS, VERSION_SLICED_READS, VERSION_WARM_RESTARTS,
 };
 
 /// A feature that needs a cluster version.
@@ -37,6 +37,8 @@ pub(crate) enum Feature {
     LargeTransactions,
     /// A string can exceed `STRING_SIZE_MAX`, and a large value is dumped and restored in parts.
     LargeValues,
+    /// The nodes of a collection's trees start with an index.
+    NodeIndexes,
     /// Transactions publish in the order of their commits.
     OrderedMessages,
     /// A forwarded write to a primary-replica keyspace leaves a receipt, so it can be repeated.
@@ -85,6 +87,7 @@ impl Feature {
             }
             Feature::InheritedEviction => VERSION_INHERITED_EVICTION,
             Feature::LargeValues => VERSION_LARGE_VALUES,
+            Feature::NodeIndexes => VERSION_NODE_INDEXES,
             Feature::Runs => VERSION_RUNS,
             Feature::SaveTrailer => VERSION_SAVE_TRAILER,
             Feature::SlicedReads => VERSION_SLICED_READS,

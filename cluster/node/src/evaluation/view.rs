@@ -84,6 +84,8 @@ pub struct Chunking {
     pub(crate) sparse_strings: bool,
     /// A small collection is stored without trees.
     pub(crate) compact: bool,
+    /// With `collections`, a node of a tree gets an index when it is written.
+    pub(crate) indexes: bool,
     /// A write may leave unused chunks and stale members to the sweeper.
     pub(crate) garbage: bool,
     /// The view answers a `hidden_keys::CopyRequest`.

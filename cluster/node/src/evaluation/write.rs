@@ -1,6 +1,7 @@
 //! A change to one key, borrowed from its command or owned.
 
 use std::borrow::Cow;
+use std::ops::Range;
 
 use bytes::Bytes;
 use evenkeel_engine::ValueType;
@@ -20,12 +21,23 @@ pub(crate) struct Update<'a> {
     pub(crate) part: Option<ChunkPart>,
 }
 
-/// Offsets in a chunk, and the chunk's size after the change.
+/// The part of a chunk that a value replaces. The value may end with a new head, which replaces the chunk's first bytes.
 #[derive(Clone, Copy)]
 pub(crate) struct ChunkPart {
     pub(crate) start: u32,
     pub(crate) end: u32,
+    /// The size of the chunk after the change.
     pub(crate) size: u32,
+    pub(crate) old_head_size: u16,
+    pub(crate) new_head_size: u16,
+}
+
+impl ChunkPart {
+    /// Returns the ranges of the chunk with their new bytes, in the order in which they must be replaced.
+    pub(crate) fn splices(self, value: &[u8]) -> [(Range<u32>, &[u8]); 2] {
+        let (bytes, head) = value.split_at(value.len() - usize::from(self.new_head_size));
+        [(self.start..self.end, bytes), (0..self.old_head_size.into(), head)]
+    }
 }
 
 /// An owned change to one key, which can outlive its command.

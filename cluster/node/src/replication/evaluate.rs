@@ -223,6 +223,7 @@ impl Evaluator {
             strings: self.context.chunks_strings(keyspace_of(group.number)),
             sparse_strings: self.context.supports(Feature::LargeValues),
             compact: self.context.supports(Feature::CompactCollections),
+            indexes: self.context.supports(Feature::NodeIndexes),
             garbage: self.context.supports(Feature::GarbageCollection),
             ..Chunking::default()
         }

@@ -39,7 +39,7 @@ use crate::replication::{Attempt, Groups, Leader, ValueFetcher};
 use crate::state_machine::{Moment, SnapshotView, TimeMapping, ViewEntry, is_expired};
 use crate::storage::{Quota, Storage};
 use crate::task::{Task, Unserved};
-use crate::types::collection::without_compact;
+use crate::types::collection::{without_compact, without_indexes};
 
 /// Maximum number of sets of snapshots that are open on one node.
 const BACKUP_COUNT_MAX: usize = 4;
@@ -365,15 +365,16 @@ impl Backups {
     }
 }
 
-/// Adds an entry to the last of a backup's parts, or to a new one. A compact collection is saved as trees, so that
-/// the tools of earlier releases can restore it.
+/// Adds an entry to the last of a backup's parts, or to a new one. A collection is saved as trees without indexes,
+/// so that the tools of earlier releases can restore it.
 pub(crate) fn append_to_parts(
     parts: &mut Vec<PartBuilder>,
     shard: u32,
     entry: &Entry<'_>,
     value_type: ValueType,
 ) {
-    let trees = without_compact(entry.value, value_type);
+    let trees = without_compact(entry.value, value_type)
+        .or_else(|| without_indexes(entry.value, value_type));
     let (value, value_type) =
         trees.as_ref().map_or((entry.value, value_type), |(value, of_trees)| (value, *of_trees));
     let last = parts.pop_if(|part| part.has_space(entry.key.len(), value.len()));

@@ -19,13 +19,14 @@ use evenkeel_engine::limits::VALUE_SIZE_MAX;
 
 use self::chunks::Chunks;
 pub(crate) use self::chunks::{
-    ELEMENT_SIZE_MAX, READ_AHEAD_ROUND_MIN, READ_AHEAD_TOTAL_MAX, put_marker,
+    ELEMENT_SIZE_MAX, READ_AHEAD_ROUND_MIN, READ_AHEAD_TOTAL_MAX, put_marker, type_of_node,
 };
 use self::compact::Compact;
 pub(crate) use self::conversion::without_compact;
 pub(crate) use self::elements::Element;
 pub(crate) use self::leaf::Edit;
-pub(crate) use self::pack::pack;
+pub(crate) use self::node_index::split_index;
+pub(crate) use self::pack::{pack, without_indexes};
 use self::tree::Tree;
 use self::tree_node::{put_number, take_number};
 use crate::evaluation::events::Events;
@@ -44,13 +45,16 @@ mod field_ttls;
 pub(crate) mod large_string;
 mod leaf;
 pub(crate) mod links;
+mod node_index;
 mod pack;
+mod path;
 pub(crate) mod sparse_string;
 mod splice;
 mod stale_members;
 pub(crate) mod stream;
 mod tree;
 mod tree_node;
+mod walk;
 
 pub(crate) const DAMAGED: &str =
     "ERR the value is damaged: restore the key from a backup, or delete it";

@@ -135,6 +135,8 @@ impl Parts {
                 Err(EvalError::NeedValues(keys)) => keys,
                 Err(EvalError::Rejected(_)) => return None,
             };
+            drop(collection);
+
             let mut size: usize = self.value.chunks.values().map(Vec::len).sum();
             for key in missing {
                 let chunk = read_chunk(&key)?;

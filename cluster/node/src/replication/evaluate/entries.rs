@@ -13,7 +13,6 @@ use evenkeel_core::consensus::LogIndex;
 use evenkeel_core::placement::slots;
 use evenkeel_core::planted::PlantedBug;
 use evenkeel_core::probes::Probe;
-use evenkeel_engine::ValueType;
 use evenkeel_engine::batch::BatchBuilder;
 use evenkeel_engine::limits::RECORD_PAYLOAD_SIZE_MAX;
 use evenkeel_engine::store::Store;
@@ -54,7 +53,8 @@ pub(crate) struct Entries<'a> {
 impl Draft<'_> {
     /// Moves the new chunks to the leading entries. A few stay, if they leave space for the largest reply.
     pub(super) fn move_chunks_ahead(&mut self, group: &Group) {
-        let is_chunk = |it: &Write| matches!(it, Write::Put { value_type: ValueType::CHUNK, .. });
+        let is_chunk =
+            |it: &Write| matches!(it, Write::Put { value_type, .. } if value_type.is_chunk());
         if self.writes.iter().filter(|it| is_chunk(it)).map(operation_size).sum::<usize>()
             <= LEADING_ENTRY_SIZE / 4
         {

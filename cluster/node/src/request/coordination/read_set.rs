@@ -45,6 +45,7 @@ impl ReadSet {
                 strings: context.chunks_strings(keyspace),
                 sparse_strings: context.supports(Feature::LargeValues),
                 compact: context.supports(Feature::CompactCollections),
+                indexes: context.supports(Feature::NodeIndexes),
                 garbage: context.supports(Feature::GarbageCollection),
                 copies: context.supports(Feature::CopiesInSteps),
                 ..Chunking::default()
@@ -60,6 +61,7 @@ impl ReadSet {
             strings: true,
             sparse_strings: context.supports(Feature::LargeValues),
             compact: context.supports(Feature::CompactCollections),
+            indexes: context.supports(Feature::NodeIndexes),
             tables: true,
             shard_count,
             ..Chunking::default()

@@ -3,7 +3,8 @@
 
 use std::ops::Range;
 
-use super::leaf::{Key, starts_below};
+use super::leaf::Key;
+use super::node_index::{BRANCH_POINT_SIZE, EncodedNode, Point};
 use super::tree_node::{Stored, Subtree, TreeNode, take_link, take_sized};
 use super::{Result, damaged};
 
@@ -16,23 +17,34 @@ pub(super) struct Branch<'v> {
     /// A run has the separator of its first subtree, and the items of all.
     pub(super) children: Vec<Subtree<'v>>,
     /// The encoding that was loaded, which the runs are parts of.
-    pub(super) loaded: &'v [u8],
+    pub(super) loaded: EncodedNode<'v>,
+    loaded_len: usize,
+}
+
+/// A child in an encoded branch.
+pub(super) struct Child<'v> {
+    /// Where it is among the branch's entries.
+    pub(super) span: Range<usize>,
+    pub(super) separator: &'v [u8],
+    pub(super) len: usize,
+    pub(super) stored: Stored<'v>,
 }
 
 impl<'v> Branch<'v> {
-    pub(super) fn new(bytes: &'v [u8], len: usize) -> Option<Branch<'v>> {
+    pub(super) fn new(loaded: EncodedNode<'v>, len: usize) -> Option<Branch<'v>> {
         let mut children = Vec::with_capacity(5);
-        children.push(run(bytes, len)?);
-        Some(Branch { children, loaded: bytes })
+        children.push(run(loaded.entries, len)?);
+        Some(Branch { children, loaded, loaded_len: len })
     }
 
     pub(super) fn of(children: Vec<Subtree<'v>>) -> Branch<'v> {
-        Branch { children, loaded: &[] }
+        Branch { children, loaded: EncodedNode::default(), loaded_len: 0 }
     }
 
     /// Returns the children between the runs at the two ends, and the part of `loaded` that they replace.
     pub(super) fn decoded_part(&mut self) -> (&mut [Subtree<'v>], Range<usize>) {
-        let (loaded, mut span) = (self.loaded.as_ptr_range(), 0..self.loaded.len());
+        let loaded = self.loaded.entries.as_ptr_range();
+        let mut span = 0..self.loaded.entries.len();
         let mut indexes = 0..self.children.len();
         if let Some(Stored::Run(run)) = self.children.first().and_then(|first| first.stored)
             && run.as_ptr_range().start == loaded.start
@@ -60,7 +72,8 @@ impl<'v> Branch<'v> {
     /// Decodes the child to which a key belongs, and returns its index.
     pub(super) fn child_with<const N: usize>(&mut self, key: &Key<'_, N>) -> Result<usize> {
         let index = self.children[1..].partition_point(|it| key.compare(&it.separator).is_ge());
-        self.open(index, reached_by(key)).ok_or_else(damaged)
+        let is_reached = key.reaches();
+        self.open_found(index, |_, subtree| is_reached(subtree)).ok_or_else(damaged)
     }
 
     /// Decodes the child with a rank, or else the last one. Returns its index and its first rank.
@@ -69,14 +82,14 @@ impl<'v> Branch<'v> {
         while index + 1 < self.children.len() && first + self.children[index].len <= rank {
             (index, first) = (index + 1, first + self.children[index].len);
         }
-        let found = self.open(index, |count, _| first + count <= rank).ok_or_else(damaged)?;
+        let found = self.open_found(index, |count, _| first + count <= rank).ok_or_else(damaged)?;
         Ok((found, first + if found == index { 0 } else { self.children[index].len }))
     }
 
     /// Decodes the first child at an index.
     pub(super) fn child(&mut self, index: usize) -> Result<Option<&mut Subtree<'v>>> {
-        if index < self.children.len() {
-            self.open(index, |_, _| false).ok_or_else(damaged)?;
+        if let Some(Subtree { stored: Some(Stored::Run(_)), .. }) = self.children.get(index) {
+            self.open(index, Point::default()).ok_or_else(damaged)?;
         }
         Ok(self.children.get_mut(index))
     }
@@ -112,13 +125,52 @@ impl<'v> Branch<'v> {
 
     /// Takes the subtree that `search` finds out of the run at `index`, and returns its index.
     #[inline]
-    fn open(&mut self, index: usize, is_reached: impl Fn(usize, &[u8]) -> bool) -> Option<usize> {
-        let Subtree { stored: Some(Stored::Run(bytes)), len: total, .. } = self.children[index]
-        else {
+    fn open_found(
+        &mut self,
+        index: usize,
+        is_reached: impl Fn(usize, &[u8]) -> bool,
+    ) -> Option<usize> {
+        let Subtree { stored: Some(Stored::Run(bytes)), len, .. } = self.children[index] else {
             return Some(index);
         };
-        let (before, mut start) = search(bytes, is_reached)?;
-        let skipped = &bytes[..bytes.len() - start.len()];
+        let start = self.bisect_run(bytes, len, &is_reached).unwrap_or_default();
+        self.open(index, search(bytes, start, is_reached)?)
+    }
+
+    /// Returns the last point in a run that is reached, relative to the run. Only of the runs at the two ends is it
+    /// known which rank they had.
+    #[inline]
+    fn bisect_run(
+        &self,
+        run: &[u8],
+        len: usize,
+        is_reached: impl Fn(usize, &[u8]) -> bool,
+    ) -> Option<Point> {
+        let entries = self.loaded.entries;
+        let first = if run.as_ptr() == entries.as_ptr() {
+            Point::default()
+        } else if run.as_ptr_range().end == entries.as_ptr_range().end {
+            Point { offset: entries.len() - run.len(), rank: self.loaded_len.checked_sub(len)? }
+        } else {
+            return None;
+        };
+
+        let (found, _) = self.loaded.bisect::<BRANCH_POINT_SIZE>(|point, subtree| {
+            point.offset <= first.offset
+                || point.offset < first.offset + run.len()
+                    && is_reached(point.rank.saturating_sub(first.rank), subtree)
+        });
+        let offset = found.offset.checked_sub(first.offset)?;
+        Some(Point { offset, rank: found.rank.checked_sub(first.rank)? })
+    }
+
+    /// Takes the subtree at a point of the run at `index` out of it, and returns its index.
+    fn open(&mut self, index: usize, Point { offset, rank: before }: Point) -> Option<usize> {
+        let Subtree { stored: Some(Stored::Run(bytes)), len: total, .. } = self.children[index]
+        else {
+            unreachable!("the child is a run");
+        };
+        let (skipped, mut start) = bytes.split_at(offset);
         let child = Subtree::decode(&mut start).filter(|child| child.len != 0)?;
         let optional = |bytes: &'v [u8], len| match (bytes, len) {
             ([], 0) => Some(None),
@@ -136,35 +188,41 @@ impl<'v> Branch<'v> {
     }
 }
 
-/// Finds the child to which a key belongs in an encoded branch. Returns the number of items before it, its own
-/// number of items, and its place.
-pub(super) fn find_child<'v, const N: usize>(
-    bytes: &'v [u8],
-    key: &Key<'_, N>,
-) -> Option<(usize, usize, Stored<'v>)> {
-    let (before, mut child) = search(bytes, reached_by(key))?;
-    take_sized(&mut child)?;
-    take_link(&mut child).map(|(len, stored)| (before, len, stored))
+/// Like `search`, for a whole encoded branch. Returns the number of items before the child, and the child.
+#[inline(always)]
+pub(super) fn find_child<'v>(
+    branch: EncodedNode<'v>,
+    is_reached: impl Fn(usize, &[u8]) -> bool,
+) -> Option<(usize, Child<'v>)> {
+    let (start, _) = branch.bisect::<BRANCH_POINT_SIZE>(|point, it| is_reached(point.rank, it));
+    let Point { offset, rank } = search(branch.entries, start, is_reached)?;
+
+    let mut rest = &branch.entries[offset..];
+    let separator = take_sized(&mut rest)?;
+    let (len, stored) = take_link(&mut rest)?;
+    Some((rank, Child { span: offset..branch.entries.len() - rest.len(), separator, len, stored }))
 }
 
-/// Finds the last subtree for which `is_reached` holds, or else the first one. That gets the number of items before a
-/// subtree, and the bytes from its start on. So does the caller.
+/// Finds the last subtree from `start` on for which `is_reached` holds, or else the one at `start`. That gets the
+/// number of items before a subtree, and the bytes from its start on.
 #[inline(always)]
-fn search(bytes: &[u8], is_reached: impl Fn(usize, &[u8]) -> bool) -> Option<(usize, &[u8])> {
-    let (mut start, mut before) = (bytes, 0);
+fn search(bytes: &[u8], start: Point, is_reached: impl Fn(usize, &[u8]) -> bool) -> Option<Point> {
+    let mut rest = bytes.get(start.offset..)?;
+    let mut rank = start.rank;
     loop {
-        let mut next = start;
-        let len = skip_subtree(&mut next)?;
-        if next.is_empty() || !is_reached(before + len, next) {
-            return Some((before, start));
+        let mut next = rest;
+        let next_rank = rank + skip_subtree(&mut next)?;
+        if next.is_empty() || !is_reached(next_rank, next) {
+            return Some(Point { offset: bytes.len() - rest.len(), rank });
         }
-        (start, before) = (next, before + len);
+        rest = next;
+        rank = next_rank;
     }
 }
 
 /// Returns the number of items. The patterns are those of a subtree in a chunk.
 #[inline(always)]
-fn skip_subtree(rest: &mut &[u8]) -> Option<usize> {
+pub(super) fn skip_subtree(rest: &mut &[u8]) -> Option<usize> {
     take_sized(rest)?;
     let len;
     (len, *rest) = match **rest {
@@ -180,17 +238,7 @@ fn skip_subtree(rest: &mut &[u8]) -> Option<usize> {
     Some(len.into())
 }
 
-/// Returns the test of `search` for a key.
-#[inline(always)]
-fn reached_by<const N: usize>(key: &Key<'_, N>) -> impl Fn(usize, &[u8]) -> bool {
-    let prefix = key.prefix();
-    move |_, mut subtree| {
-        starts_below(subtree, prefix)
-            || take_sized(&mut subtree).is_some_and(|separator| key.compare(separator).is_ge())
-    }
-}
-
 fn run(bytes: &[u8], len: usize) -> Option<Subtree<'_>> {
-    let separator = take_sized(&mut &*bytes).filter(|_| len != 0)?.into();
-    Some(Subtree { separator, len, stored: Some(Stored::Run(bytes)), node: None, former: None })
+    let separator = take_sized(&mut &*bytes).filter(|_| len != 0)?;
+    Some(Subtree::stored(separator, len, Stored::Run(bytes)))
 }

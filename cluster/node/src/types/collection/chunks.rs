@@ -12,6 +12,7 @@ use evenkeel_engine::ValueType;
 use evenkeel_engine::limits::VALUE_SIZE_MAX;
 
 use super::leaf::LEAF_SIZE_MAX;
+use super::node_index::{EncodedNode, NewIndex, split_index};
 use super::splice::Splice;
 use super::tree_node::{Stored, Subtree, TreeNode, put_number, take_number};
 use super::{Result, damaged, id_of};
@@ -48,8 +49,22 @@ const READ_AHEAD_SIZE_MAX: usize = 8 * LEAF_SIZE_MAX;
 
 /// A change of one element of a large collection rarely has more writes.
 const USUAL_WRITE_COUNT: usize = 8;
-/// After this many searches in a collection, its nodes are kept for the following ones.
-const DIRECT_SEARCH_COUNT_MAX: u8 = 2;
+/// After this many searches in a collection, its nodes are decoded and kept for the following ones.
+const DIRECT_SEARCH_COUNT_MAX: u8 = 4;
+/// The levels of a tree, from the leaves up, whose latest nodes are remembered.
+const RECENT_LEVEL_COUNT: usize = 3;
+
+/// In a log, the type of a chunk that starts with an index. A chunk of a string may start with the same bytes.
+pub(super) const INDEXED_CHUNK: ValueType = ValueType::from_byte(ValueType::CHUNK.to_byte() + 1);
+
+/// A node as it is stored, which is empty for a new one, and the change to its entries.
+pub(super) struct NodeChange<'v> {
+    pub(super) old: EncodedNode<'v>,
+    pub(super) splice: Splice,
+}
+
+/// The number and the bytes of a chunk.
+type NumberedChunk<'v> = (u64, &'v [u8]);
 
 pub(super) struct Chunks<'v, 'a> {
     view: &'v dyn View,
@@ -63,6 +78,8 @@ pub(super) struct Chunks<'v, 'a> {
     /// The leaves below the branch that was decoded last, while the request reads ahead.
     siblings: RefCell<Vec<u64>>,
     direct_search_count: Cell<u8>,
+    /// The chunk that was read last on each level.
+    recent: [Cell<Option<NumberedChunk<'v>>>; RECENT_LEVEL_COUNT],
     has_marker: bool,
     is_removing: bool,
     pub(super) writes: Vec<Update<'static>>,
@@ -78,6 +95,7 @@ impl<'v, 'a> Chunks<'v, 'a> {
             read_size,
             siblings: RefCell::default(),
             direct_search_count: Cell::new(0),
+            recent: Default::default(),
             has_marker: false,
             is_removing: false,
             chunking: view.chunking(),
@@ -118,32 +136,43 @@ impl<'v, 'a> Chunks<'v, 'a> {
         } else if let Some(TreeNode::SplicedLeaf(old, splice)) =
             subtree.node.take_if(|node| matches!(node, TreeNode::SplicedLeaf(..)))
         {
-            subtree.node = Some(TreeNode::Leaf(splice.apply(old).into()));
+            subtree.node = Some(TreeNode::NewLeaf(splice.apply(old.entries)));
         }
         subtree.node.as_mut().ok_or_else(damaged)
     }
 
-    /// Returns the encoding of a node with `height` levels below it.
+    /// Returns a node with `height` levels below it.
     #[inline]
-    pub(super) fn read_node(&self, stored: Stored<'v>, height: u8) -> Result<&'v [u8]> {
-        match stored {
-            Stored::Inline(bytes) => {
-                self.charge(if height == 0 { bytes.len() } else { 0 }).map(|()| bytes)
-            }
-            Stored::Chunk(number) if height != 0 && self.chunking.tables => {
-                self.read_using(number, 0)
-            }
-            Stored::Chunk(number) => self.read(number),
+    pub(super) fn read_node(&self, stored: Stored<'v>, height: u8) -> Result<EncodedNode<'v>> {
+        let bytes = match stored {
+            Stored::Inline(bytes) if height == 0 => self.charge(bytes.len()).map(|()| bytes)?,
+            Stored::Inline(bytes) => bytes,
+            Stored::Chunk(number) => self.read_chunk_of_node(number, height)?,
             Stored::Run(_) => unreachable!("a child is decoded before it is loaded"),
-        }
+        };
+        Ok(EncodedNode::new(bytes))
     }
 
-    /// Counts a search, and returns whether it should read its nodes without keeping them. Most commands search only
-    /// once, and a table has a chunk at hand if it is needed again.
+    fn read_chunk_of_node(&self, number: u64, height: u8) -> Result<&'v [u8]> {
+        let recent = &self.recent[usize::from(height) % RECENT_LEVEL_COUNT];
+        if let Some((_, chunk)) = recent.get().filter(|(known, _)| *known == number) {
+            return Ok(chunk);
+        }
+
+        let is_free = height != 0 && self.chunking.tables;
+        let chunk = self.read_using(number, if is_free { 0 } else { usize::MAX })?;
+        recent.set(Some((number, chunk)));
+        Ok(chunk)
+    }
+
+    /// Counts a search, and returns whether it should pass the branches without decoding them. Most commands search
+    /// only once or twice. Reading ahead needs the decoded branches.
+    #[inline]
     pub(super) fn allows_direct_search(&self) -> bool {
         let count = self.direct_search_count.get();
         self.direct_search_count.set(count.saturating_add(1));
-        self.chunking.splices && count < DIRECT_SEARCH_COUNT_MAX
+        count < DIRECT_SEARCH_COUNT_MAX
+            && (self.chunking.splices || self.view.fetch_totals().0 < READ_AHEAD_ROUND_MIN)
     }
 
     /// Gives up the stored copy of a node that is changed or removed.
@@ -209,63 +238,87 @@ impl<'v, 'a> Chunks<'v, 'a> {
     pub(super) fn store(
         &mut self,
         subtree: &mut Subtree<'v>,
+        height: u8,
         is_top: bool,
         target: &mut Vec<u8>,
     ) -> Result<bool> {
-        let whole = |bytes: Vec<u8>| (&[][..], Splice { span: 0..0, bytes });
-        let (old, splice) = match (subtree.stored, subtree.node.take()) {
-            (Some(Stored::Inline(bytes)), _)
-            | (None, Some(TreeNode::Leaf(Cow::Borrowed(bytes)))) => {
-                (bytes, Splice { span: 0..0, bytes: Vec::new() })
-            }
+        let unchanged = |old| NodeChange { old, splice: Splice::default() };
+        let change = match (subtree.stored, subtree.node.take()) {
+            (Some(Stored::Inline(bytes)), _) => unchanged(EncodedNode::new(bytes)),
             (Some(chunk), _) => {
                 subtree.encode(chunk, target);
                 return Ok(true);
             }
-            (None, Some(TreeNode::Leaf(Cow::Owned(bytes)))) => whole(bytes),
-            (None, Some(TreeNode::SplicedLeaf(old, splice))) => (old, splice),
-            (None, Some(TreeNode::Branch(mut branch))) if self.chunking.splices => {
-                let (children, span) = branch.decoded_part();
-                let bytes = self.store_all(children, 16 * children.len())?;
-                (branch.loaded, Splice { span, bytes })
+            (None, Some(TreeNode::StoredLeaf(old))) => unchanged(old),
+            (None, Some(TreeNode::SplicedLeaf(old, splice))) => NodeChange { old, splice },
+            (None, Some(TreeNode::NewLeaf(bytes))) => {
+                NodeChange { old: EncodedNode::default(), splice: Splice { span: 0..0, bytes } }
             }
             (None, Some(TreeNode::Branch(mut branch))) => {
-                whole(self.store_all(&mut branch.children, LEAF_SIZE_MAX / 2)?)
+                let (children, span) = branch.decoded_part();
+                let mut bytes = Vec::with_capacity(16 * children.len());
+                for child in children {
+                    self.store(child, height - 1, false, &mut bytes)?;
+                }
+                NodeChange { old: branch.loaded, splice: Splice { span, bytes } }
             }
             (None, None) => unreachable!("a changed node is loaded"),
         };
+        self.store_change(subtree, change, height, is_top, target)
+    }
+
+    /// Like `store`, for a subtree whose node is given as a change.
+    pub(super) fn store_change(
+        &mut self,
+        subtree: &Subtree<'v>,
+        change: NodeChange<'v>,
+        height: u8,
+        is_top: bool,
+        target: &mut Vec<u8>,
+    ) -> Result<bool> {
+        let NodeChange { old, splice } = &change;
+        let entries_size = splice.size_after(old.entries);
+        let mut index = NewIndex::empty();
+        if self.chunking.indexes && self.chunking.collections {
+            index.follow(*old, splice, height == 0);
+        }
+        let size = index.as_bytes().len() + entries_size;
+        let append_to = |target: &mut Vec<u8>| {
+            target.extend_from_slice(index.as_bytes());
+            splice.parts(old.entries).iter().for_each(|part| target.extend_from_slice(part));
+        };
+
         let top_size_max = match self.id {
             _ if !self.chunking.tables => TOP_SIZE_MAX,
             Some(_) => TABLE_TOP_SIZE_MAX,
             None => LEAF_SIZE_MAX,
         };
-        let size = splice.size_after(old);
-        if is_top && size <= top_size_max || !self.chunking.collections {
+        if is_top && entries_size <= top_size_max || !self.chunking.collections {
             // The node is copied only once, into its parent.
             subtree.encode_inline_head(size, target);
-            for part in [&old[..splice.span.start], &splice.bytes, &old[splice.span.end..]] {
-                target.extend_from_slice(part);
-            }
+            append_to(target);
             return Ok(false);
         }
+
+        let whole = || {
+            let mut bytes = Vec::with_capacity(size);
+            append_to(&mut bytes);
+            bytes
+        };
         let number = match subtree.former.filter(|_| size <= CHUNK_SIZE_MAX) {
-            Some(index) if self.chunking.splices && !old.is_empty() => {
-                self.rewrite_part(index as usize, old, splice)
+            Some(write) if self.chunking.splices && !old.entries.is_empty() => {
+                self.rewrite_part(write as usize, change, &index)
             }
-            Some(index) => self.rewrite(index as usize, splice.apply(old)),
-            None => self.write(splice.apply(old))?,
+            Some(write) => self.rewrite(write as usize, whole()),
+            None if self.chunking.tables => self.write(whole())?,
+            None => {
+                let bytes = whole();
+                let value_type = type_of_node(&bytes);
+                self.write_typed(bytes, value_type)?
+            }
         };
         subtree.encode(Stored::Chunk(number), target);
         Ok(true)
-    }
-
-    /// Returns the encoding of a branch's children.
-    fn store_all(&mut self, children: &mut [Subtree<'v>], capacity: usize) -> Result<Vec<u8>> {
-        let mut bytes = Vec::with_capacity(capacity);
-        for child in children {
-            self.store(child, false, &mut bytes)?;
-        }
-        Ok(bytes)
     }
 
     pub(super) fn has_read_much(&self) -> bool {
@@ -319,6 +372,10 @@ impl<'v, 'a> Chunks<'v, 'a> {
 
     /// Returns the number of the new chunk.
     pub(super) fn write(&mut self, bytes: Vec<u8>) -> Result<u64> {
+        self.write_typed(bytes, ValueType::CHUNK)
+    }
+
+    fn write_typed(&mut self, bytes: Vec<u8>, value_type: ValueType) -> Result<u64> {
         if CHUNK_SIZE_MAX < bytes.len() {
             return Err(rejected("ERR the members have too long a prefix in common: shorten them"));
         }
@@ -329,7 +386,7 @@ impl<'v, 'a> Chunks<'v, 'a> {
         });
         self.next_number += 1;
         let key = self.key(id, self.next_number - 1);
-        self.writes.push(Update::put(key, (bytes, ValueType::CHUNK), 0));
+        self.writes.push(Update::put(key, (bytes, value_type), 0));
         Ok(self.next_number - 1)
     }
 
@@ -350,15 +407,28 @@ impl<'v, 'a> Chunks<'v, 'a> {
         hidden_keys::decode_table_chunk(&write.key).expect("the write is to a table").1
     }
 
-    /// Like `rewrite`, for a change to `old`, which is the chunk in the table.
-    fn rewrite_part(&mut self, index: usize, old: &[u8], splice: Splice) -> u64 {
-        let size = splice.size_after(old) as u32;
-        let is_same = old[splice.span.clone()] == splice.bytes;
-        let Splice { span, bytes } =
-            if is_same { Splice { span: 0..0, bytes: Vec::new() } } else { splice };
-        self.writes[index].part =
-            Some(ChunkPart { start: span.start as u32, end: span.end as u32, size });
-        self.rewrite(index, bytes)
+    /// Like `rewrite`, for a change to the node that is in the table.
+    fn rewrite_part(&mut self, write: usize, change: NodeChange<'_>, index: &NewIndex) -> u64 {
+        let NodeChange { old, mut splice } = change;
+        let size = index.as_bytes().len() + splice.size_after(old.entries);
+        if old.entries[splice.span.clone()] == splice.bytes {
+            splice = Splice::default();
+        }
+
+        let mut part = ChunkPart {
+            start: (old.index_size() + splice.span.start) as u32,
+            end: (old.index_size() + splice.span.end) as u32,
+            size: size as u32,
+            old_head_size: 0,
+            new_head_size: 0,
+        };
+        if index.points() != old.points {
+            part.old_head_size = old.index_size() as u16;
+            part.new_head_size = index.as_bytes().len() as u16;
+            splice.bytes = [&splice.bytes, index.as_bytes()].concat();
+        }
+        self.writes[write].part = Some(part);
+        self.rewrite(write, splice.bytes)
     }
 
     fn key(&self, id: u64, number: u64) -> Vec<u8> {
@@ -367,6 +437,11 @@ impl<'v, 'a> Chunks<'v, 'a> {
             false => hidden_keys::chunk(self.root, id, number),
         }
     }
+}
+
+/// Returns the type with which a log stores a node of a tree.
+pub(crate) fn type_of_node(node: &[u8]) -> ValueType {
+    if split_index(node).0.is_empty() { ValueType::CHUNK } else { INDEXED_CHUNK }
 }
 
 pub(super) fn put_owner(root: &[u8], id: u64) -> Update<'static> {

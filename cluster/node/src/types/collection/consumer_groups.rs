@@ -161,7 +161,7 @@ impl Collection<'_, '_> {
         self.charge(ranks.len() * 8 * ELEMENT_OVERHEAD)?;
         let all = each(read_items(&mut self.members, &mut self.chunks, ranks.clone())?, |it| {
             let key = group.pending_key(None, Id::at_end_of(&it.name).ok_or_else(damaged)?);
-            let (rank, found) = self.members.find(&self.chunks, Key::whole(&key))?;
+            let (rank, found) = self.members.find(&mut self.chunks, Key::whole(&key))?;
             found.map(|_| rank).ok_or_else(damaged)
         })?;
         if !all.is_sorted_by(|one, next| one < next) {
@@ -223,7 +223,7 @@ impl Collection<'_, '_> {
 
     fn find<T>(&mut self, key: &[u8], decode: impl Fn(&[u8]) -> Option<T>) -> Result<Option<T>> {
         self.members
-            .find(&self.chunks, Key::whole(key))?
+            .find(&mut self.chunks, Key::whole(key))?
             .1
             .map(|it| decode(it).ok_or_else(damaged))
             .transpose()
@@ -248,7 +248,7 @@ impl Collection<'_, '_> {
     }
 
     fn ranks_between(&mut self, keys: [Vec<u8>; 2]) -> Result<Range<usize>> {
-        let ranks = each(keys, |key| Ok(self.members.find(&self.chunks, Key::whole(&key))?.0))?;
+        let ranks = each(keys, |key| Ok(self.members.find(&mut self.chunks, Key::whole(&key))?.0))?;
         Ok(ranks[0].min(ranks[1])..ranks[1])
     }
 

@@ -164,8 +164,9 @@ impl<'v, 'a> Collection<'v, 'a> {
         let (tree, chunks) = self.by_name();
         let len = tree.len();
         let rank_of =
-            |tree: &mut Tree<'v>, chunks: &Chunks<'v, 'a>, cursor: u64| match u32::try_from(cursor)
-            {
+            |tree: &mut Tree<'v>, chunks: &mut Chunks<'v, 'a>, cursor: u64| match u32::try_from(
+                cursor,
+            ) {
                 Ok(hash) => {
                     tree.find(chunks, Key::whole(&hash.to_be_bytes())).map(|(rank, _)| rank)
                 }
@@ -216,7 +217,7 @@ impl<'v, 'a> Collection<'v, 'a> {
             return compact.get(name);
         }
         let tree = if kind == Kind::SortedSet { &mut self.members } else { &mut self.ordered };
-        tree.find(&self.chunks, name_key(name, 0))?
+        tree.find(&mut self.chunks, name_key(name, 0))?
             .1
             .map(|it| decode_value(kind, it).ok_or_else(damaged))
             .transpose()
@@ -231,7 +232,7 @@ impl<'v, 'a> Collection<'v, 'a> {
         if let Some(compact) = &self.compact {
             return compact.rank(score, name);
         }
-        Ok(self.ordered.find(&self.chunks, score_key(score, name, 0))?.0)
+        Ok(self.ordered.find(&mut self.chunks, score_key(score, name, 0))?.0)
     }
 
     /// Inserts elements into a list.
@@ -257,7 +258,7 @@ impl<'v, 'a> Collection<'v, 'a> {
             put_sized(element, &mut items);
             count += 1;
         }
-        self.ordered.insert(&mut self.chunks, rank, (&items, count))
+        self.ordered.insert(&mut self.chunks, rank, (items, count))
     }
 
     /// Reads, sets or removes fields or members, in one pass over each tree. `decide` gets the index

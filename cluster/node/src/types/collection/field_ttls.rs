@@ -35,7 +35,7 @@ impl Collection<'_, '_> {
         if let Some(compact) = &mut self.compact {
             return Ok(compact.get(name)?.map(|_| 0));
         }
-        let (_, stored) = self.ordered.find(&self.chunks, name_key(name, 0))?;
+        let (_, stored) = self.ordered.find(&mut self.chunks, name_key(name, 0))?;
         let at_ms =
             stored.map(|it| split_expiry(it).ok_or_else(damaged)).transpose()?.map(|it| it.0);
         Ok(at_ms.filter(|at_ms| !self.is_past(*at_ms)))
@@ -148,7 +148,7 @@ impl Collection<'_, '_> {
         if !self.has_expired_fields() {
             return Ok(0);
         }
-        Ok(self.members.find(&self.chunks, time_key(self.now_ms + 1, &[], 0))?.0)
+        Ok(self.members.find(&mut self.chunks, time_key(self.now_ms + 1, &[], 0))?.0)
     }
 
     fn expiry_at(&mut self, rank: usize) -> Result<u64> {

@@ -2,6 +2,7 @@
 
 use evenkeel_engine::ValueType;
 
+use super::node_index::EncodedNode;
 use super::tree_node::{Stored, Subtree, take_number};
 use super::{Kind, large_string};
 
@@ -31,7 +32,8 @@ pub(crate) fn of_root(root: &[u8], value_type: ValueType) -> Option<Vec<Link>> {
 }
 
 /// Returns the links in a node, or `None` if it is damaged.
-pub(crate) fn of_node(mut node: &[u8], height: u8) -> Option<Vec<Link>> {
+pub(crate) fn of_node(node: &[u8], height: u8) -> Option<Vec<Link>> {
+    let mut node = EncodedNode::new(node).entries;
     let mut links = Vec::new();
     while height != 0 && !node.is_empty() {
         take_subtree(&mut node, height - 1, &mut links)?;

@@ -1,8 +1,9 @@
-//! A change to the encoding of a node.
+//! A change to the entries of a node.
 
 use std::ops::Range;
 
-/// Replaces the bytes in `span`.
+/// Replaces the bytes in `span`. The default changes nothing.
+#[derive(Default)]
 pub(super) struct Splice {
     pub(super) span: Range<usize>,
     pub(super) bytes: Vec<u8>,
@@ -18,6 +19,11 @@ impl Splice {
         if self.span.len() == node.len() {
             return self.bytes;
         }
-        [&node[..self.span.start], &self.bytes, &node[self.span.end..]].concat()
+        self.parts(node).concat()
+    }
+
+    /// Returns the node after the change, in three parts.
+    pub(super) fn parts<'s>(&'s self, node: &'s [u8]) -> [&'s [u8]; 3] {
+        [&node[..self.span.start], &self.bytes, &node[self.span.end..]]
     }
 }

@@ -69,6 +69,6 @@ impl Collection<'_, '_> {
 
     pub(super) fn is_stale(&mut self, name: &[u8]) -> Result<bool> {
         let Some((_, score)) = self.get_stored(name)? else { return Ok(false) };
-        Ok(self.ordered.find(&self.chunks, score_key(score, name, 0))?.1.is_none())
+        Ok(self.ordered.find(&mut self.chunks, score_key(score, name, 0))?.1.is_none())
     }
 }

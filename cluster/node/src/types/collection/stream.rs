@@ -143,7 +143,7 @@ impl Collection<'_, '_> {
         let mut rank = |id: Option<Id>| match id {
             Some(Id::MIN) => Ok(0),
             Some(id) if id <= self.state.last_id => {
-                Ok(self.ordered.find(&self.chunks, Key::whole(&id.encode()))?.0)
+                Ok(self.ordered.find(&mut self.chunks, Key::whole(&id.encode()))?.0)
             }
             _ => Ok(self.len()),
         };

@@ -23,6 +23,8 @@ struct Keys {
     is_packed: bool,
     leaves_garbage: bool,
     allows_compact: bool,
+    /// Nodes are written as below cluster version 6.
+    lacks_indexes: bool,
     /// Chunks keep their numbers and change by splices, as in memory.
     has_tables: bool,
     loaded: BTreeSet<Vec<u8>>,
@@ -62,6 +64,7 @@ impl View for Keys {
             strings: is_on,
             sparse_strings: true,
             compact: self.allows_compact,
+            indexes: !self.lacks_indexes,
             garbage: self.leaves_garbage,
             tables: self.has_tables,
             splices: self.has_tables,
@@ -104,7 +107,9 @@ impl Keys {
             match value {
                 Some(value) if let Some(part) = part => {
                     let chunk = &mut self.values.get_mut(&*key).unwrap().0;
-                    chunk.splice(part.start as usize..part.end as usize, value.iter().copied());
+                    for (span, bytes) in part.splices(&value) {
+                        chunk.splice(span.start as usize..span.end as usize, bytes.iter().copied());
+                    }
                     assert_eq!(chunk.len(), part.size as usize);
                     continue;
                 }

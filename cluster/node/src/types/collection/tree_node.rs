@@ -1,8 +1,8 @@
 //! The nodes of a collection's B+tree, and their encoding. All numbers are varints.
 //!
 //! ```text
-//! leaf:     for each item: key size, key, value size, value
-//! branch:   a subtree for each child
+//! leaf:     an optional index (see `node_index`), and for each item: key size, key, value size, value
+//! branch:   an optional index, and a subtree for each child
 //! subtree:  separator size, separator, item count, then either
 //!           2 × chunk number + 1,  or  2 × node size and the node itself
 //! ```
@@ -12,14 +12,17 @@
 use std::borrow::Cow;
 
 use super::branch::Branch;
-use super::leaf::LEAF_SIZE_MAX;
+use super::leaf;
+use super::node_index::EncodedNode;
 use super::splice::Splice;
 
 pub(super) enum TreeNode<'v> {
+    /// A leaf as it is stored.
+    StoredLeaf(EncodedNode<'v>),
+    /// A leaf as it is stored, and its one change. `Chunks::load` turns it into a `NewLeaf`.
+    SplicedLeaf(EncodedNode<'v>, Splice),
     /// The encoded items.
-    Leaf(Cow<'v, [u8]>),
-    /// A leaf as it is stored, and its one change. `Chunks::load` turns it into a `Leaf`.
-    SplicedLeaf(&'v [u8], Splice),
+    NewLeaf(Vec<u8>),
     Branch(Branch<'v>),
 }
 
@@ -45,44 +48,59 @@ pub(super) enum Stored<'v> {
 }
 
 impl<'v> TreeNode<'v> {
-    pub(super) fn new(bytes: &'v [u8], is_leaf: bool, len: usize) -> Option<TreeNode<'v>> {
+    pub(super) fn new(node: EncodedNode<'v>, is_leaf: bool, len: usize) -> Option<TreeNode<'v>> {
         match is_leaf {
-            true => (len <= bytes.len() / 2).then_some(TreeNode::Leaf(bytes.into())),
-            false => Branch::new(bytes, len).map(TreeNode::Branch),
+            true => (len <= node.entries.len() / 2).then_some(TreeNode::StoredLeaf(node)),
+            false => Branch::new(node, len).map(TreeNode::Branch),
+        }
+    }
+
+    /// Returns the items of a leaf that has just been loaded.
+    pub(super) fn loaded_leaf(&self) -> EncodedNode<'_> {
+        match self {
+            TreeNode::StoredLeaf(node) => *node,
+            TreeNode::NewLeaf(items) => EncodedNode::without_index(items),
+            TreeNode::SplicedLeaf(..) | TreeNode::Branch(_) => unreachable!("a leaf was loaded"),
+        }
+    }
+
+    /// Returns the size of a leaf's items, in bytes.
+    pub(super) fn leaf_size(&self) -> Option<usize> {
+        match self {
+            TreeNode::StoredLeaf(node) => Some(node.entries.len()),
+            TreeNode::SplicedLeaf(old, splice) => Some(splice.size_after(old.entries)),
+            TreeNode::NewLeaf(items) => Some(items.len()),
+            TreeNode::Branch(_) => None,
         }
     }
 
     /// Returns the size as a percentage of that at which the node is split, if that is known.
     pub(super) fn fill_percent(&self) -> Option<usize> {
         match self {
-            TreeNode::Leaf(bytes) => Some(100 * bytes.len() / LEAF_SIZE_MAX),
-            TreeNode::SplicedLeaf(old, splice) => {
-                Some(100 * splice.size_after(old) / LEAF_SIZE_MAX)
-            }
             TreeNode::Branch(branch) => branch.fill_percent(),
+            leaf => leaf.leaf_size().map(leaf::fill_percent),
         }
     }
 
-    /// Changes a `Leaf`. Its stored bytes are copied only if they are needed again.
+    /// Changes a loaded leaf. Its stored bytes are copied only if they are needed again.
     pub(super) fn splice(&mut self, splice: Splice) {
-        *self = match self {
-            TreeNode::Leaf(Cow::Borrowed(old)) => TreeNode::SplicedLeaf(old, splice),
-            TreeNode::Leaf(Cow::Owned(old)) => TreeNode::Leaf(splice.apply(old).into()),
-            _ => unreachable!("a leaf is loaded before it is changed"),
+        *self = match &*self {
+            TreeNode::StoredLeaf(old) => TreeNode::SplicedLeaf(*old, splice),
+            loaded => TreeNode::NewLeaf(splice.apply(loaded.loaded_leaf().entries)),
         };
     }
 
     /// Appends the next node of the same level. It must be loaded, and a branch decoded.
     pub(super) fn append(&mut self, next: Subtree<'v>) {
-        match (self, next.node) {
-            (TreeNode::Leaf(bytes), Some(TreeNode::Leaf(more))) => {
-                bytes.to_mut().extend_from_slice(&more)
-            }
-            (TreeNode::Branch(branch), Some(TreeNode::Branch(mut more))) => {
+        match (self, next.node.expect("the next node is loaded")) {
+            (TreeNode::Branch(branch), TreeNode::Branch(mut more)) => {
                 more.children[0].separator = next.separator;
                 branch.children.append(&mut more.children);
             }
-            _ => unreachable!("the nodes of a level are of one kind"),
+            (leaf, more) => {
+                let items = [leaf.loaded_leaf().entries, more.loaded_leaf().entries].concat();
+                *leaf = TreeNode::NewLeaf(items);
+            }
         }
     }
 }
@@ -92,15 +110,14 @@ impl<'v> Subtree<'v> {
         Subtree { separator: Cow::Borrowed(&[]), len, stored: None, node: Some(node), former: None }
     }
 
+    pub(super) fn stored(separator: &'v [u8], len: usize, stored: Stored<'v>) -> Subtree<'v> {
+        Subtree { separator: separator.into(), len, stored: Some(stored), node: None, former: None }
+    }
+
+    #[inline]
     pub(super) fn decode(bytes: &mut &'v [u8]) -> Option<Subtree<'v>> {
-        let separator = take_sized(bytes)?.into();
-        take_link(bytes).map(|(len, stored)| Subtree {
-            separator,
-            len,
-            stored: Some(stored),
-            node: None,
-            former: None,
-        })
+        let separator = take_sized(bytes)?;
+        take_link(bytes).map(|(len, stored)| Subtree::stored(separator, len, stored))
     }
 
     pub(super) fn encode(&self, stored: Stored<'_>, target: &mut Vec<u8>) {
@@ -129,7 +146,7 @@ impl<'v> Subtree<'v> {
 
 impl Default for Subtree<'_> {
     fn default() -> Self {
-        Subtree::new(TreeNode::Leaf(Cow::Borrowed(&[])), 0)
+        Subtree::new(TreeNode::StoredLeaf(EncodedNode::default()), 0)
     }
 }
 

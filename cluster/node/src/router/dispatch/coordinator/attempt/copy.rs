@@ -23,7 +23,7 @@ use crate::protocol_events::stall_at;
 use crate::router::group_client::call::timed_out;
 use crate::task::step::{Action, KeyToken, Part, Read};
 use crate::types::collection::links::{self, Link};
-use crate::types::collection::{DAMAGED, ELEMENT_SIZE_MAX, id_of};
+use crate::types::collection::{DAMAGED, ELEMENT_SIZE_MAX, Kind, id_of, type_of_node};
 
 /// Maximum number and size of the chunks in one step. The largest chunk fits.
 const STEP_COUNT_MAX: usize = 1024;
@@ -33,8 +33,8 @@ impl OptimisticAttempt<'_> {
     /// Returns the id of the copy.
     pub(super) async fn copy(&mut self, request: CopyRequest<'_>) -> Result<u64, Failure> {
         let CopyRequest { from, to, root } = request;
-        let mut pending =
-            links::of_root(root, self.read_set.get_typed(from).1).ok_or_else(damaged)?;
+        let (_, root_type) = self.read_set.get_typed(from);
+        let mut pending = links::of_root(root, root_type).ok_or_else(damaged)?;
         self.copy_count += 1;
         self.charge(STEP_SIZE_MAX)?;
         self.renew_reservations(from).await?;
@@ -52,7 +52,9 @@ impl OptimisticAttempt<'_> {
         while !pending.is_empty() {
             let chunks = self.read_chunks(request, &mut pending).await?;
             let writes = chunks.into_iter().map(|(number, bytes)| {
-                put(hidden_keys::chunk(to, id, number), bytes, ValueType::CHUNK)
+                let value_type =
+                    Kind::of(root_type).map_or(ValueType::CHUNK, |_| type_of_node(&bytes));
+                put(hidden_keys::chunk(to, id, number), bytes, value_type)
             });
             let writes = writes.chain([owner.clone()]).collect();
             self.stage(group, Vec::from_iter(required.clone()), writes).await?;

@@ -29,7 +29,7 @@ const WINDOW_COUNT: usize = 8;
 impl OptimisticAttempt<'_> {
     pub(super) fn is_large(&self, part: &Part) -> bool {
         let in_entry =
-            part.writes.iter().filter(|it| it.value_type != u32::from(ValueType::CHUNK.to_byte()));
+            part.writes.iter().filter(|it| !ValueType::from_byte(it.value_type as u8).is_chunk());
         self.router.context.supports(Feature::LargeTransactions)
             && (VALUE_SIZE_MAX < in_entry.map(size_of).sum() || self.splits_every_key())
     }
