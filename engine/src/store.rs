@@ -22,6 +22,9 @@
 
 use self::arena::{Arena, Effort, QUEUES, SLACK_BYTES};
 use self::chunk_tables::ChunkTables;
+#[doc(hidden)]
+pub use self::lookup::Lookup;
+
 pub use self::chunk_tables::{ChunkTable, OpenTable, TableEvictionListener};
 use self::deadlines::Deadlines;
 pub use self::deadlines::Due;
@@ -67,6 +70,7 @@ mod disk_eviction;
 mod flush;
 mod hidden;
 mod item;
+mod lookup;
 mod ordered_index;
 mod pages;
 pub(crate) mod policy;
@@ -616,22 +620,11 @@ impl Store {
     /// Finds a key and adds the lookup to the policy's history.
     #[inline]
     fn find_and_record(&mut self, slot: u16, key: &[u8]) -> Option<ItemAddress> {
-        let hash = self.hash(key);
-        self.access_count += 1;
-        self.policy.record_access(hash);
-        let mut address = self.find_checked(slot, Tag::of(hash), key);
-        match address {
-            Some(_) => self.disk_eviction.note_read(hash),
-            None => self.policy.record_miss(hash, self.arena.resident_len()),
+        let lookup = self.look_up(slot, key);
+        if self.record_lookup(lookup) {
+            return self.find(slot, Tag::of(lookup.hash), key);
         }
-        if self.policy.samples(hash) {
-            self.record_sampled_lookup(hash, address);
-            if self.is_over_budget() {
-                self.evict(); // The sample may have grown beyond the budget.
-                address = self.find(slot, Tag::of(hash), key);
-            }
-        }
-        address
+        lookup.address
     }
 
     #[inline]

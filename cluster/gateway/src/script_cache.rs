@@ -46,6 +46,8 @@ pub(crate) struct ScriptCache {
 #[derive(Default, evenkeel_derive::Tables)]
 struct Pool {
     places: BTreeMap<Bytes, Place>,
+    /// Finding a text costs less than its digest.
+    by_text: BTreeMap<Bytes, Source>,
     shares: BTreeMap<Rc<str>, Share>,
     use_count: u64,
     size: usize,
@@ -88,6 +90,11 @@ impl ScriptCache {
         found.or_else(|| self.readers.touch(&digest, Origin::Eval)).cloned()
     }
 
+    /// Returns the script with this text. That does not count as a use.
+    pub(crate) fn with_text(&self, text: &[u8]) -> Option<Source> {
+        self.writers.by_text.get(text).or_else(|| self.readers.by_text.get(text)).cloned()
+    }
+
     pub(crate) fn insert(&mut self, source: &Source, origin: Origin, owner: &Owner) {
         let (pool, size_max) = match owner.is_reader {
             true => (&mut self.readers, READERS_SIZE_MAX),
@@ -124,6 +131,7 @@ impl Pool {
         share.size += size_of_script(source);
         self.size += size_of_script(source);
         self.places.insert(source.digest.clone(), place);
+        self.by_text.insert(source.text.clone(), source.clone());
     }
 
     /// Evicts a script that was only sent with `EVAL`, or else a loaded one. It is one of the user
@@ -137,6 +145,7 @@ impl Pool {
         let (_, source) = share.sources.pop_first().expect("a share has a script");
         share.size -= size_of_script(&source);
         self.size -= size_of_script(&source);
+        self.by_text.remove(&source.text);
         let place = self.places.remove(&source.digest).expect("a script has a place");
         if share.sources.is_empty() {
             self.shares.remove(&place.user);
@@ -166,6 +175,18 @@ mod tests {
         }
         assert_eq!([b"0", b"1", b"2"].map(|it| cache.get(it).is_some()), [true, true, false]);
         assert!(cache.size() <= WRITERS_SIZE_MAX);
+    }
+
+    #[test]
+    fn a_script_is_found_by_its_text_until_it_is_evicted() {
+        let mut cache = ScriptCache::default();
+        let text = |number: usize| format!("return {number}{}", " ".repeat(200_000));
+        for number in 0..100 {
+            let source = Source::from_parts(text(number).into(), number.to_string().into(), false);
+            cache.insert(&source, Origin::Eval, &Owner::default());
+        }
+        let found = [0, 99, 100].map(|it| cache.with_text(text(it).as_bytes()).map(|it| it.digest));
+        assert_eq!(found, [None, Some("99".into()), None]);
     }
 
     #[test]

@@ -9,7 +9,7 @@ use evenkeel_node::api::{KeyspaceInfo, Topology};
 use evenkeel_runtime::clock;
 use evenkeel_runtime::io_threads::IoThreads;
 use evenkeel_wire::reply::Protocol;
-use evenkeel_wire::table::Spec;
+use evenkeel_wire::table::{NameTable, Spec};
 
 use self::push::PushState;
 use self::traffic::TrafficState;
@@ -48,6 +48,8 @@ pub(crate) struct Shared<S> {
     pub(crate) command_specs: Vec<Spec>,
     /// The name of each entry in `metrics.commands`. The last entry counts unknown commands.
     pub(crate) command_names: Vec<&'static str>,
+    /// The position of each of those.
+    pub(crate) command_numbers: NameTable<usize>,
     /// The class of each entry in `metrics.commands`.
     command_classes: Vec<Class>,
     pub(crate) clients: Clients,
@@ -91,6 +93,7 @@ impl<S: Service> Shared<S> {
             requests: RequestMetrics::default(),
             command_classes: command_specs.iter().map(resp::class_of).collect(),
             command_specs,
+            command_numbers: command_names.iter().copied().zip(0..).collect(),
             command_names,
             clients: Clients::default(),
             memory: MemoryQueues::default(),

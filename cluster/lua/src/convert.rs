@@ -26,17 +26,18 @@ struct ReplyBuilder {
 
 /// Converts the arguments of `redis.call`. The inner error is the reply for the script.
 pub(crate) fn to_command(
-    words: &Table,
-    count: usize,
+    words: impl ExactSizeIterator<Item = Result<Value>>,
 ) -> Result<std::result::Result<Vec<Bytes>, &'static str>> {
-    if count == 0 {
+    if words.len() == 0 {
         return Ok(Err("ERR Please specify at least one argument for this redis lib call"));
     }
-    let (mut command, mut size) = (Vec::with_capacity(count), 0);
-    for index in 1..=count {
-        let word: Bytes = match words.raw_get(index)? {
+    let (mut command, mut size) = (Vec::with_capacity(words.len()), 0);
+    for word in words {
+        let word: Bytes = match word? {
             Value::String(text) => Bytes::copy_from_slice(&text.as_bytes()),
-            Value::Integer(number) => number.to_string().into(),
+            Value::Integer(number) => {
+                Bytes::copy_from_slice(itoa::Buffer::new().format(number).as_bytes())
+            }
             Value::Number(0.0) => Bytes::from_static(b"0"),
             Value::Number(it) if (1e-6..1e21).contains(&it.abs()) => it.to_string().into(),
             Value::Number(number) => format!("{number:e}").into(),

@@ -1,11 +1,14 @@
 //! Compiles and runs scripts in the thread's interpreter.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
 
 use bytes::Bytes;
 use evenkeel_runtime::memory::scaled;
 use evenkeel_wire::reply::Reply;
-use mlua::{Error, Function, HookTriggers, Lua, LuaOptions, StdLib, Table, Value, VmState};
+use mlua::{
+    Error, Function, HookTriggers, Lua, LuaOptions, MultiValue, StdLib, Table, Value, VmState,
+};
 use scoped_tls_hkt::scoped_thread_local;
 
 use crate::library::errors::{CHUNK_NAME, message_of};
@@ -19,9 +22,13 @@ const HOOK_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// A larger interpreter is discarded after use, with its garbage and its compiled scripts.
 const RETAINED_MEMORY_MAX: usize = 8 * 1024 * 1024;
 
+const RECENT_COUNT_MAX: usize = 16;
+
 struct Interpreter {
     /// The compiled scripts, by digest.
     compiled: Table,
+    /// The latest of them to have run, with their digests.
+    recent: RefCell<VecDeque<(Vec<u8>, Function)>>,
     /// The results of `sandbox.lua`.
     environment: Table,
     enter: Function,
@@ -55,7 +62,7 @@ pub fn run(
     host: &mut dyn Host,
     budget: &Budget,
 ) -> Result<Reply, Stop> {
-    with_interpreter(|interpreter| match interpreter.compile(source) {
+    with_interpreter(|interpreter| match interpreter.find_or_compile(source) {
         Ok(script) => budget.enforce(|| {
             let reply = interpreter.call((script, source), inputs, seed, host);
             reply.unwrap_or_else(|error| Reply::error(format!("ERR {}", message_of(&error))))
@@ -86,10 +93,12 @@ fn with_memory_limit<T>(lua: &Lua, used_before: usize, work: impl FnOnce() -> T)
 /// the script, both are nil. That is frequent across shards, and an error of mlua would cost a traceback.
 fn execute(
     lua: &Lua,
-    (words, count, is_resp3, is_check): (Table, usize, bool, bool),
+    words: impl ExactSizeIterator<Item = mlua::Result<Value>>,
+    is_resp3: bool,
+    is_check: bool,
 ) -> mlua::Result<(Option<bool>, Value)> {
     meter::check_time()?;
-    let reply = match convert::to_command(&words, count)? {
+    let reply = match convert::to_command(words)? {
         Ok(command) if is_check => Some(HOST.with(|host| host.allows(command))),
         Ok(command) => HOST.with(|host| host.call(command, is_resp3)),
         Err(text) => Some(Reply::error(text)),
@@ -120,9 +129,31 @@ impl Interpreter {
     fn new() -> mlua::Result<Interpreter> {
         let lua = Lua::new_with(StdLib::TABLE | StdLib::STRING | StdLib::MATH, LuaOptions::new())?;
         let sandbox = lua.load(include_str!("sandbox.lua")).set_name("=sandbox");
+        let execute_words = lua.create_function(|lua, (is_resp3, words): (bool, MultiValue)| {
+            execute(lua, words.into_iter().map(Ok), is_resp3, false)
+        })?;
+        let execute_list = lua.create_function(|lua, arguments: (Table, usize, bool, bool)| {
+            let (words, count, is_resp3, is_check) = arguments;
+            execute(lua, (0..count).map(|index| words.raw_get(index + 1)), is_resp3, is_check)
+        })?;
+
         let (environment, enter) =
-            sandbox.call((library::create(&lua)?, lua.create_function(execute)?))?;
-        Ok(Interpreter { compiled: lua.create_table()?, environment, enter, lua })
+            sandbox.call((library::create(&lua)?, execute_words, execute_list))?;
+        let compiled = lua.create_table()?;
+        Ok(Interpreter { compiled, recent: RefCell::default(), environment, enter, lua })
+    }
+
+    /// Like `compile`, without any call of Lua for a script that has run recently.
+    fn find_or_compile(&self, source: &Source) -> Result<Function, Reply> {
+        let mut recent = self.recent.borrow_mut();
+        if let Some((_, script)) = recent.iter().find(|(digest, _)| *digest == source.digest) {
+            return Ok(script.clone());
+        }
+
+        let script = self.compile(source)?;
+        recent.truncate(RECENT_COUNT_MAX - 1);
+        recent.push_front((source.digest.to_vec(), script.clone()));
+        Ok(script)
     }
 
     fn compile(&self, source: &Source) -> Result<Function, Reply> {

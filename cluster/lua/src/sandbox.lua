@@ -1,10 +1,12 @@
--- Builds the environment of scripts from the functions of `library.rs` and the one that executes a
+-- Builds the environment of scripts from the functions of `library.rs` and those that execute a
 -- command. Returns the environment and the function that runs a script in it.
 --
 -- Scripts share these tables, so they see only read-only proxies.
-local native, execute = ...
+local native, execute, execute_list = ...
 local insert, select, type = table.insert, select, type
 
+-- Rust can hold only a limited number of Lua values, so a longer command is passed in a table.
+local WORD_COUNT_MAX = 64
 local LOG_COUNT_MAX = 16
 local CONCAT_COUNT_MAX = 4096
 -- What a slow function counts as, in instructions.
@@ -452,7 +454,12 @@ local function stop()
 end
 
 function redis.call(...)
-  local is_error, reply = execute({ ... }, select("#", ...), is_resp3, false)
+  local count, is_error, reply = select("#", ...)
+  if count <= WORD_COUNT_MAX then
+    is_error, reply = execute(is_resp3, ...)
+  else
+    is_error, reply = execute_list({ ... }, count, is_resp3, false)
+  end
   if is_error == nil then
     stop()
   end
@@ -460,7 +467,12 @@ function redis.call(...)
 end
 
 function redis.pcall(...)
-  local is_error, reply = execute({ ... }, select("#", ...), is_resp3, false)
+  local count, is_error, reply = select("#", ...)
+  if count <= WORD_COUNT_MAX then
+    is_error, reply = execute(is_resp3, ...)
+  else
+    is_error, reply = execute_list({ ... }, count, is_resp3, false)
+  end
   if is_error == nil then
     stop()
   end
@@ -468,7 +480,7 @@ function redis.pcall(...)
 end
 
 function redis.acl_check_cmd(...)
-  local is_error, reply = execute({ ... }, select("#", ...), is_resp3, true)
+  local is_error, reply = execute_list({ ... }, select("#", ...), is_resp3, true)
   return is_error and error(reply) or reply
 end
 

@@ -18,6 +18,10 @@ const COMMANDS: &str = "PFCOUNT k|PFADD k a|PFMERGE k k|HGETALL k|HTTL k FIELDS 
 const COMPACT_COMMANDS: &str = "HGETALL k|HSET k a 1|HDEL k a 1|HSCAN k 1|LPOS k a|LSET k 1 a|LTRIM k 1 -2|SMEMBERS k|\
                                 SREM k a 1|SPOP k|ZINCRBY k 1 a|ZRANGE k 0 9 BYSCORE|ZPOPMAX k 2|DUMP k";
 
+/// What is run on the stored bytes of a tree.
+const TREE_COMMANDS: &str = "HGET k a|HSET k a 1|HDEL k a 1|HSCAN k 1|LINDEX k 9|LSET k 9 a|RPOPLPUSH k k|LTRIM k 1 -2|\
+                             SISMEMBER k a|SADD k a|SPOP k|ZINCRBY k 1 a|ZRANK k a|ZPOPMAX k 2|XADD k * a b|DUMP k";
+
 /// A keyspace in which every key has this value.
 struct OneValue(Option<(Vec<u8>, ValueType)>);
 
@@ -73,6 +77,55 @@ pub fn compact_collection(bytes: &[u8]) {
         let value = OneValue(Some((bytes.to_vec(), ValueType::from_byte(number | COMPACT_MARK))));
         for command in COMPACT_COMMANDS.split('|') {
             drop(value.run(&Vec::from_iter(command.split(' ').map(str::as_bytes))));
+        }
+    }
+}
+
+/// A collection whose root and chunks are the parts of some bytes.
+struct Tree<'b> {
+    parts: Vec<&'b [u8]>,
+    root_type: ValueType,
+    has_table: bool,
+}
+
+impl View for Tree<'_> {
+    fn get(&self, key: &[u8]) -> Seen<'_> {
+        let number = if key == b"k" { 0 } else { key[key.len() - 1] };
+        let value = self.parts[usize::from(number) % self.parts.len()];
+        Seen::Present { version: 1, expires_at_ms: 0, value }
+    }
+
+    fn get_typed(&self, key: &[u8]) -> (Seen<'_>, ValueType) {
+        (self.get(key), self.root_type)
+    }
+
+    fn table_chunk(&self, _id: u64, number: u64) -> Option<&[u8]> {
+        self.parts.get(number as usize).copied()
+    }
+
+    fn chunking(&self) -> Chunking {
+        let tables = self.has_table;
+        Chunking {
+            collections: true,
+            indexes: true,
+            tables,
+            splices: tables,
+            ..Chunking::default()
+        }
+    }
+}
+
+/// Runs commands on a collection of each type. The byte 0xff separates its root and its chunks.
+#[doc(hidden)]
+pub fn tree_nodes(bytes: &[u8]) {
+    let parts = Vec::from_iter(bytes.split(|byte| *byte == 0xff));
+    for number in 1..=5 {
+        let root_type = ValueType::from_byte(number).with_chunks(true);
+        let tree =
+            Tree { parts: parts.clone(), root_type, has_table: bytes.len().is_multiple_of(2) };
+        for line in TREE_COMMANDS.split('|') {
+            let command = OwnedInvocation::of(&Vec::from_iter(line.split(' ').map(str::as_bytes)));
+            drop(command.borrowed().evaluate(&tree, 1000));
         }
     }
 }

@@ -108,25 +108,24 @@ impl Store {
     ) {
         self.access_count += 1;
         header.generation = self.flushed.generation(slot);
-        match old {
+        let address = match old {
             None => {
                 self.drop_if_flushed(slot, Tag::of(hash), key);
-                self.insert(slot, hash, header, key, value);
+                self.insert(slot, hash, header, key, value)
             }
             Some(address) => self.replace(slot, hash, address, header, key, value),
-        }
-        if header.value_type.has_chunks()
-            && self.tier == Tier::MemoryOnly
-            && let Some(root) = self.find(slot, Tag::of(hash), key)
+        };
+        if self.tier == Tier::MemoryOnly
+            && let Some(id) = value.and_then(|root| ChunkTable::id_in(root, header.value_type))
         {
-            self.close_table(root);
+            self.close_table(id, key, self.arena.queue(address));
         }
         self.evict();
         self.tables.protected = None;
         self.compact_step();
     }
 
-    /// Inserts a new key. `value` is `None` if only the log holds it.
+    /// Inserts a new key, and returns its item. `value` is `None` if only the log holds it.
     pub(super) fn insert(
         &mut self,
         slot: u16,
@@ -134,7 +133,7 @@ impl Store {
         header: Header,
         key: &[u8],
         value: Option<&[u8]>,
-    ) {
+    ) -> ItemAddress {
         let tag = Tag::of(hash);
         let queue = self.queue_for(hash, &header, value.is_some());
         let address = self.push(queue, &header, key, value);
@@ -159,9 +158,10 @@ impl Store {
                 self.segment_usage.changed(slot, tag, key.len());
             }
         }
+        address
     }
 
-    /// Replaces the value, version, expiry time and pointer of the key at `address`.
+    /// Replaces the value, version, expiry time and pointer of the key at `address`. Returns where its item is now.
     pub(super) fn replace(
         &mut self,
         slot: u16,
@@ -170,11 +170,11 @@ impl Store {
         mut header: Header,
         key: &[u8],
         value: Option<&[u8]>,
-    ) {
+    ) -> ItemAddress {
         let tag = Tag::of(hash);
         let old = self.header(address);
         if old.value_type.has_chunks() {
-            self.release_table(address);
+            self.release_table(address, &old);
         }
         if old.value_type.is_hidden() != header.value_type.is_hidden() {
             self.drop_key(slot, tag, address);
@@ -229,7 +229,7 @@ impl Store {
             if header.write_over(tier, header_size, &old, value, self.arena.item_mut(address))
                 || self.arena.replace_newest(address, size, write)
             {
-                return;
+                return address;
             }
         }
 
@@ -237,6 +237,7 @@ impl Store {
         let found = self.index.replace(slot, tag, address, new);
         assert!(found, "every item is in the index");
         self.arena.kill(address);
+        new
     }
 
     pub(super) fn push(
@@ -299,7 +300,7 @@ impl Store {
     pub(super) fn drop_key(&mut self, slot: u16, tag: Tag, address: ItemAddress) {
         let header = self.header(address);
         if header.value_type.has_chunks() {
-            self.release_table(address);
+            self.release_table(address, &header);
         }
         self.remove_deadline(slot, tag, header.expires_at_ms, address);
         let key = header.key(self.arena.item(address));

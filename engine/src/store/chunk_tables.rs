@@ -12,7 +12,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use super::arena::{QUEUES, Queue, rounded, size_class};
-use super::{Evicted, Store, Tier, Value, item};
+use super::item::Header;
+use super::{Evicted, Store, Tier, Value};
 use crate::ValueType;
 use crate::index::{ItemAddress, Tag};
 
@@ -230,11 +231,10 @@ impl Store {
     }
 
     /// Gives an open table to the root that was just put.
-    pub(super) fn close_table(&mut self, root: ItemAddress) {
-        let Some(id) = self.table_id_at(root).filter(|id| self.tables.open.remove(id)) else {
+    pub(super) fn close_table(&mut self, id: u64, key: &[u8], queue: Queue) {
+        if !self.tables.open.remove(&id) {
             return;
-        };
-        let (key, queue) = (item::key(self.tier, self.arena.item(root)), self.arena.queue(root));
+        }
         let table = self.tables.all.get_mut(&id).expect("an open table exists");
         table.former_key = None;
         if table.key.as_deref() != Some(key) {
@@ -248,8 +248,12 @@ impl Store {
     }
 
     /// Frees the table of a root that is about to be removed or replaced.
-    pub(super) fn release_table(&mut self, root: ItemAddress) {
-        if let Some(id) = self.owned_table_id(root) {
+    pub(super) fn release_table(&mut self, root: ItemAddress, header: &Header) {
+        let item = self.arena.item(root);
+        if self.tier == Tier::MemoryOnly
+            && let Some(id) = ChunkTable::id_in(header.value(item), header.value_type)
+            && self.tables.get(id).and_then(ChunkTable::key) == Some(header.key(item))
+        {
             self.tables.remove(id);
         }
     }

@@ -8,6 +8,7 @@
 use crate::arguments::List;
 
 mod hints;
+mod name_table;
 mod names;
 #[doc(hidden)]
 pub mod permissions;
@@ -15,6 +16,8 @@ mod replies;
 mod rows;
 mod spec;
 
+#[doc(hidden)]
+pub use name_table::NameTable;
 pub use names::Name;
 pub(crate) use replies::printable;
 pub use replies::{Specs, categories, command_reply, help};

@@ -365,7 +365,7 @@ async fn assemble<S: Service>(shared: &Shared<S>, client: &Client, parts: Vec<Pa
             Part::Local(reply) => reply,
             Part::Finished(result) => {
                 for (name, count) in result.calls() {
-                    if let Some(number) = shared.command_names.iter().position(|it| *it == name) {
+                    if let Some(number) = shared.command_numbers.get(name.as_bytes()) {
                         shared.metrics.commands[number].calls.add(count);
                     }
                 }

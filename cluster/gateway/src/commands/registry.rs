@@ -4,7 +4,7 @@
 //! The rows of data commands come from the node. Each other command is declared in `rows` of its
 //! family's file.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use evenkeel_node::command::Invocation;
@@ -12,7 +12,7 @@ use evenkeel_node::command::registry::{self as data, DataCommand};
 use evenkeel_wire::arguments::Arguments;
 use evenkeel_wire::command::{self, Command, CommandError};
 use evenkeel_wire::table::{
-    self, COMMANDS, CommandInfo, FLAG_BLOCKING, FLAG_NO_MULTI, Spec, Specs,
+    COMMANDS, CommandInfo, FLAG_BLOCKING, FLAG_NO_MULTI, NameTable, Spec, Specs,
 };
 use smallvec::SmallVec;
 
@@ -31,6 +31,8 @@ pub(crate) struct Registry<S> {
     /// The rows of the command table by `Name`, then the others. The last one is for unknown commands.
     rows: Vec<Row<S>>,
     by_name: BTreeMap<&'static [u8], usize>,
+    /// The rows whose names have one word, and start no longer name.
+    without_subcommands: NameTable<usize>,
     specs: Specs,
 }
 
@@ -98,8 +100,12 @@ impl<S: Service> Registry<S> {
             .flat_map(|info| std::iter::once(info).chain(info.subcommands))
             .collect();
         infos.sort_by_key(|info| info.id as usize);
-        let mut registry =
-            Registry { rows: Vec::new(), by_name: BTreeMap::new(), specs: Specs::default() };
+        let mut registry = Registry {
+            rows: Vec::new(),
+            by_name: BTreeMap::new(),
+            without_subcommands: NameTable::from_iter([]),
+            specs: Specs::default(),
+        };
         // These keep the positions, and remain for `HELP` and for a subcommand that is unknown.
         infos.into_iter().for_each(|info| registry.insert(Row::typed(info.into(), any_user, help)));
         for row in data::rows() {
@@ -115,6 +121,12 @@ impl<S: Service> Registry<S> {
             let group = registry.by_name.get(first_word.as_bytes()).map_or(unknown, |it| *it);
             row.number = if row.standing == Standing::Own { position } else { group };
         }
+
+        let names = registry.rows[..unknown].iter().map(|row| row.spec.name);
+        let parents =
+            BTreeSet::from_iter(names.clone().filter_map(|it| Some(it.split_once('|')?.0)));
+        let is_whole = |name: &str| !name.contains('|') && !parents.contains(name);
+        registry.without_subcommands = names.zip(0..).filter(|(name, _)| is_whole(name)).collect();
         registry
     }
 
@@ -133,10 +145,8 @@ impl<S: Service> Registry<S> {
     /// Returns the row with the longest name that the arguments start with.
     #[inline]
     pub(crate) fn find(&self, arguments: &Arguments<'_>) -> &Row<S> {
-        match arguments.get(0).and_then(table::lookup) {
-            Some(info) if info.subcommands.is_empty() => &self.rows[info.id as usize],
-            _ => &self.rows[self.search(arguments)],
-        }
+        let position = arguments.get(0).and_then(|name| self.without_subcommands.get(name));
+        &self.rows[position.unwrap_or_else(|| self.search(arguments))]
     }
 
     fn search(&self, arguments: &Arguments<'_>) -> usize {

@@ -120,8 +120,10 @@ fn some_data<'a, S>(_: &S, keyspace: u8, _: &'a Arguments<'_>) -> Access<'a> {
 }
 
 fn by_text<S: Service>(ctx: &CommandContext<'_, S>) -> Result<Source, String> {
-    let source = Source::new(ctx.arguments.get(1).unwrap_or_default())?;
-    cache(ctx.shared).insert(&source, Origin::Eval, &owner_of(ctx.client));
+    let text = ctx.arguments.get(1).unwrap_or_default();
+    let mut cache = cache(ctx.shared);
+    let source = cache.with_text(text).map_or_else(|| Source::new(text), Ok)?;
+    cache.insert(&source, Origin::Eval, &owner_of(ctx.client));
     Ok(source)
 }
 
@@ -166,10 +168,10 @@ fn to_script<S: Service>(
     mut source: Source,
     is_read_only: bool,
 ) -> Result<Script, String> {
-    let words = ctx.arguments.to_bytes();
-    let count = parse_integer(&words[2]).ok_or_else(|| CommandError::NotInteger.to_string())?;
+    let words = ctx.arguments.list(2).to_bytes();
+    let count = parse_integer(&words[0]).ok_or_else(|| CommandError::NotInteger.to_string())?;
     let count = usize::try_from(count).map_err(|_| "ERR Number of keys can't be negative")?;
-    let inputs = words[3..].split_at_checked(count);
+    let inputs = words[1..].split_at_checked(count);
     let (keys, values) = inputs.ok_or("ERR Number of keys can't be greater than number of args")?;
     if let Some(key) = keys.iter().find(|key| KEY_SIZE_MAX < key.len()) {
         return Err(CommandError::KeySize { size: key.len() }.to_string());

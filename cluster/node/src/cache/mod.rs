@@ -29,7 +29,7 @@ use crate::command::Invocation;
 use crate::context::{Feature, KeyspaceSettings, NodeContext, TtlSettings};
 use crate::diagnostics::observe::digest;
 use crate::evaluation::events::Event;
-use crate::evaluation::{Chunking, REPLY_SIZE_MAX, hidden_keys};
+use crate::evaluation::{Chunking, Done, REPLY_SIZE_MAX, hidden_keys};
 use crate::leases::Leases;
 use crate::long_work;
 use crate::pubsub::ChangeFeed;
@@ -464,23 +464,39 @@ impl LocalCache {
         // them must not be promoted later.
         let absent = done.reads.iter().filter(|(_, version)| *version == 0);
         absent.for_each(|(key, _)| self.disk_tier.record_change(key));
-        let tables = TableWrites::of(&done.writes);
-        if let Err(refusal) =
-            self.check_space(store, &done.writes, &tables, || command.may_add(&done))
-        {
-            return refusal;
+
+        let mut lookup = view.first_lookup.get();
+        if !done.writes.is_empty() {
+            lookup = None;
+            if let Err(refusal) = self.apply_command(store, command, &done, listener) {
+                return refusal;
+            }
         }
-        let changes = if self.feed.is_wanted() { done.changes().collect() } else { Vec::new() };
-        self.apply_writes(store, done.writes, (tables, listener), || {
-            command.keys().map(KeyHash::of).collect()
-        });
-        self.feed.report(self.number, &changes);
+
         // Touch after the writes: touching a key can evict it, and the evicted value must be the
         // new one.
         if command.is_use() && fetched.is_empty() {
-            touch_keys(store, command);
+            touch_keys(store, command, lookup);
         }
         done.reply
+    }
+
+    /// Applies the writes of a command, or fails with the reply if they do not fit.
+    fn apply_command(
+        &self,
+        store: &mut Store,
+        command: &Invocation<'_>,
+        done: &Done<'_>,
+        listener: &mut TableListener<'_>,
+    ) -> Result<(), Reply> {
+        let tables = TableWrites::of(&done.writes);
+        self.check_space(store, &done.writes, &tables, || command.may_add(done))?;
+
+        let changes = if self.feed.is_wanted() { done.changes().collect() } else { Vec::new() };
+        let hashes = || command.keys().map(KeyHash::of).collect();
+        self.apply_writes(store, &done.writes, command.only_slot(), (tables, listener), hashes);
+        self.feed.report(self.number, &changes);
+        Ok(())
     }
 
     fn view<'a>(&self, store: &'a Store, fetched: &'a FetchedValues) -> CacheView<'a> {
@@ -494,7 +510,7 @@ impl LocalCache {
             tables,
             ..Chunking::default()
         };
-        CacheView { store, fetched, chunking, ttls: self.ttls() }
+        CacheView { store, fetched, chunking, ttls: self.ttls(), first_lookup: Cell::new(None) }
     }
 
     /// Removes all keys from memory. The caller clears the disk tier.

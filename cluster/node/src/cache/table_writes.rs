@@ -63,48 +63,25 @@ impl TableWrites {
         old.chain(added).sum()
     }
 
-    /// Opens the tables, and moves the chunks out of `writes` into them.
-    pub(super) fn apply(
+    /// Opens the tables, and applies the writes to their chunks. Returns the other writes.
+    #[inline]
+    pub(super) fn apply<'w, 'a>(
         &self,
         store: &mut Store,
-        writes: &mut Vec<Update<'_>>,
+        writes: &'w [Update<'a>],
         listener: &mut TableListener<'_>,
-    ) {
+    ) -> impl Iterator<Item = &'w Update<'a>> + Clone + use<'w, 'a> {
         for &id in &self.ids {
             listener(id, TableChange::Open { version: store.open_table(id).table().version() });
         }
-        writes.retain(|Update { key, value, part, .. }| {
-            let Some((id, number)) = hidden_keys::decode_table_chunk(key) else { return true };
-            let Some(table) = &mut store.opened_table(id) else { return false };
-            let mut apply = |table: &mut OpenTable<'_>, change| {
-                let fits = edit_table(table, change);
-                assert!(fits, "a change was made for the chunk that the table has");
-                listener(id, change);
-            };
-
-            let splices = match (*part, value.as_deref()) {
-                (Some(part), Some(value)) => part.splices(value),
-                (_, Some(new)) if let Some(old) = table.table().get(number) => {
-                    differences(old, new)
-                }
-                (_, Some(bytes)) => {
-                    apply(table, TableChange::Put { number, bytes });
-                    return false;
-                }
-                (_, None) => {
-                    if table.table().get(number).is_some() {
-                        apply(table, TableChange::Delete { number });
-                    }
-                    return false;
-                }
-            };
-            for (Range { start, end }, bytes) in splices {
-                if start != end || !bytes.is_empty() {
-                    apply(table, TableChange::Splice { number, start, end, bytes });
-                }
+        for write in writes {
+            if let Some((id, number)) = hidden_keys::decode_table_chunk(&write.key)
+                && let Some(table) = &mut store.opened_table(id)
+            {
+                write_chunk(table, number, write, &mut |change| listener(id, change));
             }
-            false
-        });
+        }
+        writes.iter().filter(|write| hidden_keys::decode_table_chunk(&write.key).is_none())
     }
 
     /// Frees the tables whose roots the store did not take.
@@ -113,6 +90,35 @@ impl TableWrites {
             if store.opened_table(id).is_some() {
                 store.remove_table(id);
             }
+        }
+    }
+}
+
+/// Changes only the bytes of a chunk that differ.
+fn write_chunk(
+    table: &mut OpenTable<'_>,
+    number: u64,
+    write: &Update<'_>,
+    listener: &mut impl FnMut(TableChange<'_>),
+) {
+    let mut apply = |table: &mut OpenTable<'_>, change| {
+        let fits = edit_table(table, change);
+        assert!(fits, "a change was made for the chunk that the table has");
+        listener(change);
+    };
+    let splices = match (write.part, write.value.as_deref()) {
+        (Some(part), Some(value)) => part.splices(value),
+        (_, new) => match (table.table().get(number), new) {
+            (Some(old), Some(new)) => differences(old, new),
+            (None, Some(bytes)) => return apply(table, TableChange::Put { number, bytes }),
+            (Some(_), None) => return apply(table, TableChange::Delete { number }),
+            (None, None) => return,
+        },
+    };
+
+    for (Range { start, end }, bytes) in splices {
+        if start != end || !bytes.is_empty() {
+            apply(table, TableChange::Splice { number, start, end, bytes });
         }
     }
 }

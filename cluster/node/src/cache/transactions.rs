@@ -100,7 +100,7 @@ impl LocalCache {
         transaction.fill_in_tokens(&mut reply, |key| self.watch_token(key) ^ scope.token_mask);
         let store = &mut *self.store_mut();
         for (key, _) in effects.keys.iter().filter(|(_, it)| it.is_used) {
-            let _found = store.get(slots::slot(key), key);
+            store.record_read(store.look_up(slots::slot(key), key));
         }
         (reply, effects)
     }
@@ -126,7 +126,7 @@ impl LocalCache {
         let store = &mut *self.store_mut();
         // The order of the commands decides which keys are evicted.
         writes[..key_count].sort_by_cached_key(|write| effects.keys[&*write.key].position);
-        self.apply_writes(store, writes, (tables, listener), || {
+        self.apply_writes(store, &writes, None, (tables, listener), || {
             effects.targets().map(KeyHash::of).collect()
         });
         reclaim_excess(store);
@@ -141,13 +141,14 @@ impl LocalCache {
     /// Applies such writes, even if they no longer fit.
     pub(crate) fn apply_prepared(
         &self,
-        mut writes: Vec<Update<'_>>,
+        writes: Vec<Update<'_>>,
         changes: &[Change],
         listener: &mut TableListener<'_>,
     ) {
         let (store, tables) = (&mut *self.store_mut(), TableWrites::of(&writes));
-        tables.apply(store, &mut writes, listener);
-        writes.into_iter().for_each(|write| self.apply_write(store, write));
+        for write in tables.apply(store, &writes, listener) {
+            self.apply_write(store, slots::slot(&write.key), write);
+        }
         tables.finish(store);
         reclaim_excess(store);
         self.feed.report(self.number, changes);

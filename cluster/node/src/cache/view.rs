@@ -1,8 +1,10 @@
 //! The keys and chunks of a keyspace in memory, as an evaluation sees them.
 
+use std::cell::Cell;
+
 use evenkeel_core::placement::slots;
 use evenkeel_engine::ValueType;
-use evenkeel_engine::store::{Found, Store, Value};
+use evenkeel_engine::store::{Found, Lookup, Store, Value};
 
 use super::disk_tier::fetched::FetchedValues;
 use crate::context::TtlSettings;
@@ -14,6 +16,21 @@ pub(super) struct CacheView<'a> {
     pub(super) fetched: &'a FetchedValues,
     pub(super) chunking: Chunking,
     pub(super) ttls: TtlSettings,
+    /// The first lookup with a known hash slot, which is that of a command's first key.
+    pub(super) first_lookup: Cell<Option<Lookup>>,
+}
+
+impl CacheView<'_> {
+    #[inline]
+    fn seen(&self, lookup: Lookup, key: &[u8]) -> (Seen<'_>, ValueType) {
+        match self.store.found_by(lookup) {
+            Some((
+                Found { value: Value::Memory(value), version, expires_at_ms, .. },
+                value_type,
+            )) => (Seen::Present { version, expires_at_ms, value }, value_type),
+            _ => self.fetched.seen(key),
+        }
+    }
 }
 
 impl View for CacheView<'_> {
@@ -22,13 +39,13 @@ impl View for CacheView<'_> {
     }
 
     fn get_typed(&self, key: &[u8]) -> (Seen<'_>, ValueType) {
-        match self.store.peek_typed(slots::slot(key), key) {
-            Some((
-                Found { value: Value::Memory(value), version, expires_at_ms, .. },
-                value_type,
-            )) => (Seen::Present { version, expires_at_ms, value }, value_type),
-            _ => self.fetched.seen(key),
-        }
+        self.seen(self.store.look_up(slots::slot(key), key), key)
+    }
+
+    fn get_in_slot(&self, slot: u16, key: &[u8]) -> (Seen<'_>, ValueType) {
+        let lookup = self.store.look_up(slot, key);
+        self.first_lookup.update(|first| first.or(Some(lookup)));
+        self.seen(lookup, key)
     }
 
     fn table_chunk(&self, id: u64, number: u64) -> Option<&[u8]> {

@@ -85,22 +85,23 @@ impl LocalCache {
         refused_size.map_or(Ok(()), |size| Err(self.out_of_memory(store, size)))
     }
 
-    /// `hashes` covers the keys of the writes.
+    /// `hashes` covers the keys of the writes. `slot` is that of all of them, if they have one.
     pub(super) fn apply_writes(
         &self,
         store: &mut Store,
-        mut writes: Vec<Update<'_>>,
+        writes: &[Update<'_>],
+        slot: Option<u16>,
         (tables, listener): (TableWrites, &mut TableListener<'_>),
         hashes: impl FnOnce() -> BTreeSet<KeyHash>,
     ) {
-        tables.apply(store, &mut writes, listener);
-        let has_several = 1 < writes.len();
+        let writes = tables.apply(store, writes, listener);
+        let has_several = writes.clone().nth(1).is_some();
         let write_all = || {
             for write in writes {
                 if self.feed.is_wanted() && write.value.is_some() {
                     remove_if_expired(store, &write.key, self.context.wall_ms()); // This reports the expiry.
                 }
-                self.apply_write(store, write);
+                self.apply_write(store, slot.unwrap_or_else(|| slots::slot(&write.key)), write);
             }
         };
         match has_several {
@@ -113,24 +114,25 @@ impl LocalCache {
     pub(super) fn apply_write(
         &self,
         store: &mut Store,
-        Update { key, value, value_type, expires_at_ms, .. }: Update<'_>,
+        slot: u16,
+        &Update { ref key, ref value, value_type, expires_at_ms, .. }: &Update<'_>,
     ) {
-        let slot = slots::slot(&key);
-        self.disk_tier.record_change(&key);
-        let Some(value) = value else {
-            store.remove(slot, &key);
+        let key = &key[..];
+        self.disk_tier.record_change(key);
+        let Some(value) = value.as_deref() else {
+            store.remove(slot, key);
             return;
         };
 
         store.put_beyond_budget(
             slot,
-            &key,
-            (&value, value_type),
-            self.record_put((&value, value_type)),
+            key,
+            (value, value_type),
+            self.record_put((value, value_type)),
             expires_at_ms,
         );
         if value_type.with_chunks(false) != ValueType::STRING && self.feed.has_blocked_clients() {
-            self.feed.report_elements(self.number, &key);
+            self.feed.report_elements(self.number, key);
         }
     }
 

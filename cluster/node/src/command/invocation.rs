@@ -2,6 +2,7 @@
 //! asks it for everything else, so a new row needs no change in routing or replication.
 
 use std::borrow::Cow;
+use std::cell::Cell;
 
 use bytes::Bytes;
 use evenkeel_core::placement::catalog::VERSION_VALKEY_9;
@@ -35,7 +36,7 @@ pub struct Invocation<'a> {
     /// They start with the name.
     pub arguments: List<'a>,
     properties: Properties,
-    /// The hash slot of `only_key`.
+    /// See `only_slot`.
     slot: Option<u16>,
 }
 
@@ -67,10 +68,10 @@ impl<'a> Invocation<'a> {
         }
 
         let mut command = Invocation { row, arguments, properties: row.properties, slot: None };
-        match command.only_key() {
-            Some(key) => command.slot = Some(slots::slot(check_key(key)?)),
-            None => command.find_keys().try_for_each(|key| check_key(key).map(drop))?,
-        }
+        command.slot = match command.only_key() {
+            Some(key) => Some(slots::slot(check_key(key)?)),
+            None => check_keys(command.find_keys())?,
+        };
 
         match (row.check, row.action) {
             (Some(check), _) => command.properties |= check(arguments.skip(1))?,
@@ -164,7 +165,7 @@ impl<'a> Invocation<'a> {
         std::iter::from_fn(move || only.take().or_else(|| all.as_mut()?.next()))
     }
 
-    /// Returns the hash slot of a command that always has exactly one key.
+    /// Returns the hash slot of the command's keys, if it is known that they all have one.
     #[inline]
     pub(crate) fn only_slot(&self) -> Option<u16> {
         self.slot
@@ -188,7 +189,7 @@ impl<'a> Invocation<'a> {
 
     /// Returns the key of a command that always has exactly one.
     #[inline(always)]
-    pub(super) fn only_key(&self) -> Option<&'a [u8]> {
+    pub(crate) fn only_key(&self) -> Option<&'a [u8]> {
         let spec = self.row.spec();
         let has_one = spec.keys.first == 1 && spec.keys.last == 1 && !spec.has_movable_keys();
         if has_one { self.arguments.get(1) } else { None }
@@ -292,7 +293,8 @@ impl<'a> Invocation<'a> {
         view: &dyn View,
         now_ms: u64,
     ) -> Result<Done<'a>, Vec<Cow<'a, [u8]>>> {
-        let mut evaluation = Evaluation::new(view, now_ms);
+        let read_size = Cell::new(0);
+        let mut evaluation = Evaluation::of_command(view, now_ms, self.slot, &read_size);
         evaluation.events.put = self.row.events;
         let refusal = self.check_string_size(string_size_max(view.chunking().strings));
         let result = match refusal {
@@ -377,6 +379,16 @@ impl OwnedInvocation {
 #[inline]
 fn check_key(key: &[u8]) -> Result<&[u8], CommandError> {
     if KEY_SIZE_MAX < key.len() { Err(CommandError::KeySize { size: key.len() }) } else { Ok(key) }
+}
+
+/// Returns the hash slot of the keys, if they all have one.
+fn check_keys<'k>(mut keys: impl Iterator<Item = &'k [u8]>) -> Result<Option<u16>, CommandError> {
+    let mut common = keys.next().map(check_key).transpose()?.map(slots::slot);
+    for key in keys {
+        check_key(key)?;
+        common = common.filter(|slot| *slot == slots::slot(key));
+    }
+    Ok(common)
 }
 
 pub(crate) fn not_on_keys() -> RequestError {

@@ -9,9 +9,7 @@ use evenkeel_wire::arguments::List;
 use evenkeel_wire::command::CommandError;
 use evenkeel_wire::reply::Reply;
 use evenkeel_wire::table::permissions::{READ, WRITE};
-use evenkeel_wire::table::{FLAG_BLOCKING, FLAG_WRITE, KeyPositions, Spec};
-use foldhash::fast::FixedState;
-use hashbrown::HashMap;
+use evenkeel_wire::table::{FLAG_BLOCKING, FLAG_WRITE, KeyPositions, NameTable, Spec};
 
 use super::AllKeys;
 use super::handlers::FAMILIES;
@@ -30,8 +28,8 @@ pub use super::compat::{Registered, all, find};
 /// More bytes than the name of any row has.
 const NAME_SIZE_MAX: usize = 32;
 
-static BY_NAME: LazyLock<HashMap<&[u8], &DataCommand, FixedState>> =
-    LazyLock::new(|| rows().map(|row| (row.spec.name.as_bytes(), row)).collect());
+static BY_NAME: LazyLock<NameTable<&DataCommand>> =
+    LazyLock::new(|| rows().map(|row| (row.spec.name, row)).collect());
 
 /// Evaluates a command. It gets the arguments after the name, in a number that the arity allows. It
 /// must access only the keys that the row declares.
@@ -80,11 +78,7 @@ pub fn rows() -> impl Iterator<Item = &'static DataCommand> {
 
 /// Returns the row with this name, ignoring case.
 pub(super) fn named(name: &[u8]) -> Option<&'static DataCommand> {
-    let mut buffer = [0; NAME_SIZE_MAX];
-    let lower_case = buffer.get_mut(..name.len())?;
-    lower_case.copy_from_slice(name);
-    lower_case.make_ascii_lowercase();
-    BY_NAME.get(&*lower_case).copied()
+    BY_NAME.get(name)
 }
 
 /// Returns the row of a request, which may be that of a subcommand.

@@ -133,6 +133,10 @@ impl Script {
         Script { database, ..self }
     }
 
+    pub(crate) fn has_keys(&self) -> bool {
+        !self.keys.is_empty()
+    }
+
     pub(super) fn routing_keys(&self) -> &[Bytes] {
         if self.keys.is_empty() { self.routing_key.as_slice() } else { &self.keys }
     }
@@ -151,7 +155,7 @@ impl ScriptReply {
         for part in parts {
             match part {
                 Reply::Bulk(bytes) => result.publications.extend(Publication::decode(bytes)),
-                Reply::Simple(calls) => result.calls = calls.to_string(),
+                Reply::Simple(calls) => result.calls = calls.into_owned(),
                 Reply::Integer(time_us) => result.time_us = time_us as u64,
                 Reply::Array(ref read) if let [Reply::Bulk(key)] = &read[..] => {
                     _ = result.reads.insert(key.clone())
@@ -164,7 +168,7 @@ impl ScriptReply {
 
     #[doc(hidden)]
     pub fn calls(&self) -> impl Iterator<Item = (&str, u64)> {
-        let mut words = self.calls.split(' ');
+        let mut words = self.calls.split_ascii_whitespace();
         std::iter::from_fn(move || Some((words.next()?, words.next()?.parse().ok()?)))
     }
 
@@ -180,7 +184,8 @@ impl ScriptReply {
     }
 
     fn encode(self) -> Reply {
-        let mut parts = vec![self.reply, self.denial.map_or(Reply::Null, Reply::Error)];
+        let mut parts = Vec::with_capacity(4);
+        parts.extend([self.reply, self.denial.map_or(Reply::Null, Reply::Error)]);
         parts.extend(self.publications.iter().map(|it| Reply::Bulk(it.encode_to_vec().into())));
         parts.extend((self.time_us != 0).then_some(Reply::Integer(self.time_us as i64)));
         parts.extend(self.reads.into_iter().map(|key| Reply::Array(vec![Reply::Bulk(key)])));

@@ -12,6 +12,8 @@ use std::sync::LazyLock;
 
 use evenkeel_core::placement::slots::{self, SLOT_COUNT};
 
+use super::WrittenBytes;
+
 /// Random bytes, so that no key of an earlier release starts with them.
 const PREFIX: &[u8] = b"\xff\x00\xc7\x1e\x93\xb5\x68\xd2";
 const OWNER: u8 = 0;
@@ -19,6 +21,7 @@ const CHUNK: u8 = 1;
 const COPY_REQUEST: u8 = 2;
 /// The size of the prefix, the hash tag and the kind.
 const HEAD_SIZE: usize = PREFIX.len() + 5;
+const VARINT_SIZE_MAX: usize = 10;
 
 /// The last two-byte hash tag of each slot. Every slot has four, and one without `}`.
 static TAGS: LazyLock<Vec<[u8; 2]>> = LazyLock::new(|| {
@@ -83,17 +86,33 @@ pub(crate) fn sentinel(root: &[u8], id: u64) -> Vec<u8> {
 }
 
 pub(crate) fn chunk(root: &[u8], id: u64, number: u64) -> Vec<u8> {
-    let mut key = chunks_of(root, id);
-    prost::encoding::encode_varint(number, &mut key);
-    key
+    chunk_in_slot(slots::slot(root), id, number).into_owned()
+}
+
+/// Like `chunk`, with the hash slot of the root.
+pub(crate) fn chunk_in_slot(slot: u16, id: u64, mut number: u64) -> WrittenBytes<'static> {
+    let mut key = [0; HEAD_SIZE + size_of::<u64>() + VARINT_SIZE_MAX];
+    key[..PREFIX.len()].copy_from_slice(PREFIX);
+    key[PREFIX.len()..HEAD_SIZE - 1].copy_from_slice(&hash_tag(slot));
+    key[HEAD_SIZE - 1] = CHUNK;
+    key[HEAD_SIZE..][..size_of::<u64>()].copy_from_slice(&id.to_le_bytes());
+
+    let mut last = HEAD_SIZE + size_of::<u64>();
+    while 0x80 <= number {
+        key[last] = number as u8 | 0x80;
+        number >>= 7;
+        last += 1;
+    }
+    key[last] = number as u8;
+    WrittenBytes::join([&key[..=last]])
 }
 
 /// Returns the key under which a chunk of a table is written. It is never stored.
-pub(crate) fn table_chunk(id: u64, number: u64) -> Vec<u8> {
+pub(crate) fn table_chunk(id: u64, number: u64) -> WrittenBytes<'static> {
     let mut key = [CHUNK; HEAD_SIZE + 2 * size_of::<u64>()];
     key[..PREFIX.len()].copy_from_slice(PREFIX);
     key[HEAD_SIZE..].copy_from_slice([id, number].map(u64::to_le_bytes).as_flattened());
-    key.to_vec()
+    WrittenBytes::join([&key])
 }
 
 /// The inverse of `table_chunk`.

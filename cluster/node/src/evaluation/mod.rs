@@ -2,12 +2,13 @@
 
 use std::borrow::Cow;
 use std::cell::Cell;
-use std::rc::Rc;
 
+use evenkeel_core::placement::slots;
 use evenkeel_engine::ValueType;
 use evenkeel_wire::command::{CommandError, Deadline};
 use evenkeel_wire::peer::pubsub::Change;
 use evenkeel_wire::reply::Reply;
+use smallvec::SmallVec;
 
 use self::events::{Event, WriteEvents};
 use self::hidden_keys::is_hidden;
@@ -15,7 +16,8 @@ pub(crate) use self::limits::SPARSE_SIZE_MAX;
 pub use self::limits::{REPLY_SIZE_MAX, STRING_SIZE_MAX};
 pub(crate) use self::limits::{VALUE_FRAMING_SIZE, reply_too_large, value_size, write_too_large};
 pub use self::view::{Chunking, Seen, View};
-pub(crate) use self::write::{ChunkPart, Update, Write};
+pub(crate) use self::write::{ChunkPart, Update, Updates, Write};
+pub(crate) use self::written_bytes::WrittenBytes;
 use crate::diagnostics::observe::digest;
 use crate::long_work;
 
@@ -24,6 +26,7 @@ pub(crate) mod hidden_keys;
 mod limits;
 mod view;
 mod write;
+mod written_bytes;
 
 /// The bit that marks the type of a collection in the compact encoding.
 pub(crate) const COMPACT_MARK: u8 = 0x20;
@@ -31,13 +34,15 @@ pub(crate) const COMPACT_MARK: u8 = 0x20;
 pub(crate) const WRONG_TYPE: &str =
     "WRONGTYPE Operation against a key holding the wrong kind of value";
 
+type Reads<'a> = SmallVec<[(&'a [u8], u64); 1]>;
+
 /// The result of a command. The reply may be sent once the writes have taken effect.
 pub(crate) struct Done<'a> {
     pub(crate) reply: Reply,
-    pub(crate) writes: Vec<Update<'a>>,
+    pub(crate) writes: Updates<'a>,
     /// The keys on which the result depends, with their versions; 0 for an absent or expired key.
     /// See `View::needs_versions`.
-    pub(crate) reads: Vec<(&'a [u8], u64)>,
+    pub(crate) reads: Reads<'a>,
     /// The bytes that the command has read of collections.
     pub(crate) processed: usize,
     events: WriteEvents,
@@ -65,10 +70,12 @@ impl Done<'_> {
 pub(crate) struct Evaluation<'v, 'a> {
     pub(crate) view: &'v dyn View,
     pub(crate) now_ms: u64,
-    reads: Vec<(&'a [u8], u64)>,
-    pub(crate) writes: Vec<Update<'a>>,
-    /// The bytes that the command has read of collections.
-    pub(crate) read_size: Option<Rc<Cell<usize>>>,
+    reads: Reads<'a>,
+    pub(crate) writes: Updates<'a>,
+    /// The hash slot of all keys that the command may access, if they have one.
+    slot: Option<u16>,
+    /// The bytes that a command has read of all its collections.
+    pub(crate) read_size: Option<&'v Cell<usize>>,
     pub(crate) events: WriteEvents,
     names_hidden_key: bool,
 }
@@ -78,15 +85,35 @@ impl<'v, 'a> Evaluation<'v, 'a> {
         Evaluation {
             view,
             now_ms,
-            reads: Vec::new(),
-            writes: Vec::new(),
+            reads: Reads::new(),
+            writes: Updates::new(),
+            slot: None,
             read_size: None,
             events: WriteEvents { put: &[], delete: &[Event::Generic("del")] },
             names_hidden_key: false,
         }
     }
 
+    /// Like `new`, for a command whose keys may all be in one hash slot.
+    #[inline]
+    pub(crate) fn of_command(
+        view: &'v dyn View,
+        now_ms: u64,
+        slot: Option<u16>,
+        read_size: &'v Cell<usize>,
+    ) -> Evaluation<'v, 'a> {
+        Evaluation { slot, read_size: Some(read_size), ..Evaluation::new(view, now_ms) }
+    }
+
+    /// Returns the hash slot of one of the command's keys.
+    #[inline]
+    pub(crate) fn slot_of(&self, key: &[u8]) -> u16 {
+        debug_assert!(self.slot.is_none_or(|slot| slot == slots::slot(key)));
+        self.slot.unwrap_or_else(|| slots::slot(key))
+    }
+
     /// Fails with the keys whose values are on disk.
+    #[inline]
     pub(crate) fn finish(self, result: EvalResult<'a>) -> Result<Done<'a>, Vec<Cow<'a, [u8]>>> {
         let Evaluation { writes, reads, events, .. } = self;
         let processed = self.read_size.map_or(0, |it| it.get());
@@ -99,9 +126,13 @@ impl<'v, 'a> Evaluation<'v, 'a> {
         let result = if long_work::allows(0) { result } else { Err(rejected(long_work::STOPPED)) };
         match if self.names_hidden_key { Err(reserved()) } else { result } {
             Ok(reply) => Ok(Done { reply, writes, reads, processed, events }),
-            Err(EvalError::Rejected(text)) => {
-                Ok(Done { reply: Reply::error(text), writes: Vec::new(), reads, processed, events })
-            }
+            Err(EvalError::Rejected(text)) => Ok(Done {
+                reply: Reply::error(text),
+                writes: Updates::new(),
+                reads,
+                processed,
+                events,
+            }),
             Err(EvalError::NeedValues(mut keys)) => {
                 keys.sort_unstable();
                 keys.dedup();
@@ -135,7 +166,7 @@ impl<'v, 'a> Evaluation<'v, 'a> {
             self.names_hidden_key = true;
             return None;
         }
-        let (seen, value_type) = self.view.get_typed(key);
+        let (seen, value_type) = self.view.get_in_slot(self.slot_of(key), key);
         let (version, expires_at_ms, location) = match seen {
             Seen::Absent => {
                 self.reads.push((key, 0));
@@ -171,7 +202,7 @@ impl<'v, 'a> Evaluation<'v, 'a> {
     pub(crate) fn put_typed(
         &mut self,
         key: &'a [u8],
-        value: (impl Into<Cow<'a, [u8]>>, ValueType),
+        value: (impl Into<WrittenBytes<'a>>, ValueType),
         expires_at_ms: u64,
     ) {
         self.names_hidden_key |= is_hidden(key);

@@ -15,6 +15,12 @@ pub trait View {
         (self.get(key), ValueType::STRING)
     }
 
+    /// Like `get_typed`, for a key whose hash slot is known.
+    #[doc(hidden)]
+    fn get_in_slot(&self, _slot: u16, key: &[u8]) -> (Seen<'_>, ValueType) {
+        self.get_typed(key)
+    }
+
     /// Returns a chunk of a keyspace with `Chunking::tables`. After `None`, `get` is tried with its hidden key.
     #[doc(hidden)]
     fn table_chunk(&self, _id: u64, _number: u64) -> Option<&[u8]> {

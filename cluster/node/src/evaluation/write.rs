@@ -1,18 +1,22 @@
 //! A change to one key, borrowed from its command or owned.
 
-use std::borrow::Cow;
 use std::ops::Range;
 
 use bytes::Bytes;
 use evenkeel_engine::ValueType;
+use smallvec::SmallVec;
 
+use super::WrittenBytes;
 use super::events::Events;
+
+/// The writes of a command. Most have one.
+pub(crate) type Updates<'a> = SmallVec<[Update<'a>; 1]>;
 
 /// A change that a command makes. The key may be hidden.
 pub(crate) struct Update<'a> {
-    pub(crate) key: Cow<'a, [u8]>,
+    pub(crate) key: WrittenBytes<'a>,
     /// `None` deletes the key.
-    pub(crate) value: Option<Cow<'a, [u8]>>,
+    pub(crate) value: Option<WrittenBytes<'a>>,
     pub(crate) value_type: ValueType,
     pub(crate) expires_at_ms: u64,
     /// The events of a collection. Those of other writes follow from the command.
@@ -49,8 +53,8 @@ pub(crate) enum Write {
 
 impl<'a> Update<'a> {
     pub(crate) fn put(
-        key: impl Into<Cow<'a, [u8]>>,
-        (value, value_type): (impl Into<Cow<'a, [u8]>>, ValueType),
+        key: impl Into<WrittenBytes<'a>>,
+        (value, value_type): (impl Into<WrittenBytes<'a>>, ValueType),
         expires_at_ms: u64,
     ) -> Update<'a> {
         Update {
@@ -63,7 +67,7 @@ impl<'a> Update<'a> {
         }
     }
 
-    pub(crate) fn delete(key: impl Into<Cow<'a, [u8]>>) -> Update<'a> {
+    pub(crate) fn delete(key: impl Into<WrittenBytes<'a>>) -> Update<'a> {
         Update {
             key: key.into(),
             value: None,
@@ -87,10 +91,7 @@ impl Write {
         Update { key, value, value_type, expires_at_ms, .. }: Update<'_>,
         keep: impl Fn(&[u8]) -> Bytes,
     ) -> Write {
-        let share = |bytes: Cow<'_, [u8]>| match bytes {
-            Cow::Borrowed(bytes) => keep(bytes),
-            Cow::Owned(bytes) => Bytes::from(bytes),
-        };
+        let share = |bytes: WrittenBytes<'_>| bytes.into_shared(&keep);
         match value {
             Some(value) => {
                 Write::Put { key: share(key), value: share(value), value_type, expires_at_ms }

@@ -259,7 +259,7 @@ impl Executor {
         Executed { reply, awaits, is_write: false }
     }
 
-    fn execute_transaction(
+    pub(super) fn execute_transaction(
         &self,
         keyspace: &Keyspace,
         id: ShardId,

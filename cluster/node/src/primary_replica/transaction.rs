@@ -8,6 +8,7 @@ use std::rc::Rc;
 use bytes::Bytes;
 use evenkeel_core::placement::catalog::{KeyspaceId, ShardId};
 use evenkeel_core::placement::slots;
+use evenkeel_engine::limits::VALUE_SIZE_MAX;
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 
@@ -23,6 +24,7 @@ use crate::command::transaction::Transaction;
 use crate::command::{Invocation, OwnedInvocation, Statement};
 use crate::context::Feature;
 use crate::encoding::refusal::{Limit, Refusal};
+use crate::protocol_events::Subject;
 use crate::request::coordination::{self, single_reply};
 use crate::request::pipeline::{Caller, Kind, PipelineOrder, Slots};
 use crate::router::transaction;
@@ -81,6 +83,40 @@ impl Dispatcher {
                 None => reply,
             }
         })))
+    }
+
+    /// Executes a transaction without copying it, if this node is the primary of all its keys and the connection has
+    /// nothing in flight. Returns `None` if nothing was done.
+    pub(crate) fn transaction_at_once(
+        &self,
+        id: KeyspaceId,
+        transaction: &Transaction,
+        order: &PipelineOrder,
+    ) -> Option<Execution> {
+        let host = &self.host;
+        let keyspace = host.keyspace(id).filter(|_| order.is_idle() && host.is_upgraded())?;
+        let mut slots = transaction.keys().map(slots::slot);
+        let shard = keyspace.shard_of(slots.next().filter(|slot| keyspace.is_primary(*slot))?);
+        let mut sizes = transaction.statements.iter().flat_map(Statement::sizes);
+        if slots.any(|slot| keyspace.shard_of(slot) != shard)
+            || sizes.any(|size| VALUE_SIZE_MAX < size)
+            || transaction.covers_all_keys()
+            || host.context.is_closing()
+        {
+            return None;
+        }
+
+        transaction.commands().for_each(|command| expect_values(&keyspace, &command));
+        let executed =
+            self.executor.execute_transaction(&keyspace, shard, transaction, None).ok()?;
+        if !executed.reply.is_error() {
+            let keys = transaction.keys().map(|key| Subject::Key(key.into()));
+            host.observe_reply(&keyspace, shard, keys, executed.awaits);
+        }
+        if !transaction.only_reads() {
+            host.record_write(order, shard, host.map_epoch.get());
+        }
+        Some(self.calls.reply_when_committed(shard, executed))
     }
 
     /// Returns whether this node coordinates the commands of RESP clients.

@@ -13,7 +13,7 @@ use evenkeel_wire::peer::pubsub::Change;
 use evenkeel_wire::reply::Reply;
 
 pub(super) use self::entries::{Entries, encode};
-use crate::command::OwnedInvocation;
+use crate::command::{Invocation, OwnedInvocation};
 use crate::context::{Feature, NodeContext, ScriptClock, keyspace_of, shard_of};
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::diagnostics::observe::{Fact, observe};
@@ -248,6 +248,37 @@ impl Evaluator {
         Ok(self.is_valid_after_failover(request, &evaluated).then_some(evaluated.reply))
     }
 
+    /// Evaluates a read of keys on the applied state, and records its accesses. Returns `None` if it needs more than
+    /// that: data from the log, a logged expiry, or its turn.
+    pub(super) fn read_in_memory(
+        &self,
+        group: &Group,
+        command: &Invocation<'_>,
+        now: Moment,
+    ) -> Option<Reply> {
+        let now_ms = group.time_ms_at(now);
+        let mapping = group.time_mapping(now_ms, now);
+        let store = &mut *self.storage.store_of_mut(group.number);
+        let fetched = Fetched::default();
+        let view = GroupView::new(store, None, &fetched)
+            .with_chunking(self.chunking(group, group.bounds(&self.context).is_some()))
+            .without_versions()
+            .at(now_ms, group.machine.time_ms);
+
+        let evaluate = || command.evaluate(&mapping.view(&view), mapping.wall_ms());
+        let done = self.context.long_work().run(evaluate)?.ok()?;
+        assert!(done.writes.is_empty(), "a read writes nothing");
+        if view.saw_unlogged_expiry() || view.check().is_err() {
+            return None;
+        }
+
+        let first_lookup = view.first_lookup();
+        if command.is_use() {
+            touch_keys(store, command, first_lookup);
+        }
+        Some(done.reply)
+    }
+
     /// Whether the reply stays valid after a leader change, that is, it depends on no expiry that
     /// is not in the replication log yet. If the log is full, the time cannot be committed and the
     /// local clock is trusted.
@@ -286,7 +317,7 @@ impl Evaluator {
             && let Some(command) = command
             && command.is_use()
         {
-            touch_keys(&mut self.storage.store_of_mut(request.group), &command);
+            touch_keys(&mut self.storage.store_of_mut(request.group), &command, None);
         }
     }
 }

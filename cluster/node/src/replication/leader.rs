@@ -21,6 +21,7 @@ use evenkeel_wire::reply::Reply;
 use tokio::sync::oneshot;
 
 use crate::api::NodeStatus;
+use crate::command::Invocation;
 use crate::config::NODE_COUNT_MAX_OLD;
 use crate::context::{NodeContext, keyspace_of, now};
 use crate::diagnostics::bugs::{Bug, planted};
@@ -35,6 +36,7 @@ use crate::replication::evaluate::{Entries, Evaluated, Evaluator};
 use crate::replication::follower_read::ReadIndex;
 use crate::replication::group::{Group, ReadOutcome};
 use crate::replication::groups::Groups;
+use crate::replication::locks::Need;
 use crate::replication::proposals::{ProposalResult, Recipient, Waiter};
 use crate::state_machine::{Fetched, Missing, Moment, Outcome, SessionLookup, VERSION_IMPOSSIBLE};
 use crate::storage::{Quota, Storage, WriteRefusal};
@@ -188,6 +190,24 @@ impl Leader {
             Some(wait) => state.await_lock(wait),
             None => self.serve(group, request, state),
         }
+    }
+
+    /// Answers a read of keys in one hash slot, if this node holds the lease and has their values in memory.
+    #[inline]
+    pub(crate) fn read_at_once(
+        &self,
+        group: &Group,
+        slot: u16,
+        command: &Invocation<'_>,
+    ) -> Option<Reply> {
+        let now = group.is_leader().then(Moment::now)?;
+        if !group.lease_holds(now.micros()) || group.unmet(Need::Read(slot)).is_some() {
+            return None;
+        }
+
+        let reply = self.evaluator.read_in_memory(group, command, now)?;
+        self.observe_lease(group);
+        Some(reply)
     }
 
     /// Evaluates a request, and then answers or proposes it.

@@ -90,6 +90,13 @@ impl Node {
         command: &Invocation<'_>,
         order: &PipelineOrder,
     ) -> Started {
+        // A `GET` has had its fast path.
+        if command.as_get().is_none()
+            && let Some(reply) = self.router.read_now(shards, command, order)
+        {
+            return Started::Done(reply);
+        }
+
         let remote = &self.primary_replica.remote;
         let ticket = if command.as_get().is_some() && remote.has_room() {
             let forward = |target, read| remote.send_read(target, read);
@@ -214,9 +221,22 @@ impl Node {
             Started::Sliced(ticket).into()
         } else if transaction.has_scripts() {
             self.start_scripts(keyspace, transaction, order)
+        } else if let Some(execution) = self.transaction_at_once(keyspace, &transaction, order) {
+            execution
         } else {
             self.route_transaction(keyspace, transaction, order)
         }
+    }
+
+    /// Returns `None` unless this node has executed the transaction as a primary.
+    pub(super) fn transaction_at_once(
+        &self,
+        keyspace: u8,
+        transaction: &Transaction,
+        order: &PipelineOrder,
+    ) -> Option<Execution> {
+        let Route::PrimaryReplica(id) = self.placement.route(keyspace)? else { return None };
+        self.primary_replica.dispatcher.transaction_at_once(id, transaction, order)
     }
 
     /// Returns whether `FLUSHDB`, `DBSIZE` and `KEYS` can be statements of a transaction.

@@ -41,12 +41,23 @@ impl Node {
     pub(super) fn start_scripts(
         self: &Rc<Node>,
         keyspace: u8,
-        transaction: Transaction,
+        mut transaction: Transaction,
         order: &PipelineOrder,
     ) -> Execution {
+        self.prepare_scripts(&mut transaction, order);
+        let has_keys = transaction.scripts_mut().all(|it| it.has_keys());
+        let first = match has_keys
+            .then(|| self.transaction_at_once(keyspace, &transaction, order))
+            .flatten()
+        {
+            // Only an error can ask for another attempt.
+            Some(Execution::Done(reply)) if !reply.is_error() => return Execution::Done(reply),
+            first => first,
+        };
+
         let this = Rc::clone(self);
         if !self.orders_scripts(keyspace) {
-            let reply = this.route_scripts(keyspace, transaction, order.clone());
+            let reply = this.route_scripts(keyspace, transaction, order.clone(), first);
             return Execution::Pending(Box::pin(reply));
         }
         let entry = order.enter(Kind::Exclusive, Slots::None);
@@ -54,16 +65,12 @@ impl Node {
         let nested = if matches!(entry, Entry::Later(_)) { nested.queued() } else { nested };
         Execution::Pending(Box::pin(async move {
             let _permit = entry.permit().await;
-            this.route_scripts(keyspace, transaction, nested).await
+            this.route_scripts(keyspace, transaction, nested, first).await
         }))
     }
 
-    async fn route_scripts(
-        self: Rc<Node>,
-        keyspace: u8,
-        mut transaction: Transaction,
-        order: PipelineOrder,
-    ) -> Reply {
+    /// Tells the scripts what they need to know of this node and its cluster.
+    fn prepare_scripts(&self, transaction: &mut Transaction, order: &PipelineOrder) {
         let refusal = self.collections_refusal().map(String::from);
         let is_redirected =
             self.context.config().mode == ClusterMode::Redirect && !order.never_redirects();
@@ -71,9 +78,23 @@ impl Node {
             (script.collections_refusal, script.is_redirected) = (refusal.clone(), is_redirected);
             script.may_omit_text = self.context.supports(Feature::SharedScriptTexts);
         }
+    }
+
+    /// `first` is the first attempt, if that has been made.
+    async fn route_scripts(
+        self: Rc<Node>,
+        keyspace: u8,
+        mut transaction: Transaction,
+        order: PipelineOrder,
+        mut first: Option<Execution>,
+    ) -> Reply {
         let mut listed = Listed::default();
         loop {
-            let reply = self.try_scripts(keyspace, &mut transaction, &order).await;
+            let reply = match first.take() {
+                Some(execution) => execution.reply().await,
+                None => self.try_scripts(keyspace, &mut transaction, &order).await,
+            };
+            let reply = self.coordinate_if_needed(keyspace, &transaction, &order, reply).await;
             let Some(Refusal::NeedsListing(request)) = Refusal::decode(&reply) else {
                 return reply;
             };
@@ -147,7 +168,17 @@ impl Node {
             }
             transaction.scripts_mut().for_each(|script| script.routing_key = key.clone());
         }
-        let reply = self.route_transaction(keyspace, transaction.clone(), order).reply().await;
+        self.route_transaction(keyspace, transaction.clone(), order).reply().await
+    }
+
+    /// Repeats a transaction with a coordinator, if its reply shows that one shard's leader cannot execute it.
+    async fn coordinate_if_needed(
+        self: &Rc<Node>,
+        keyspace: u8,
+        transaction: &Transaction,
+        order: &PipelineOrder,
+        reply: Reply,
+    ) -> Reply {
         let shards = match self.placement.route(keyspace) {
             Some(Route::PrimaryReplica(id))
                 if reply.error_kind() == Some(ErrorKind::CrossSlot)

@@ -4,6 +4,7 @@
 //! (see `clock`). Clients keep using wall time: a deadline is stored as the time that the group will
 //! have reached by then, and converted back when it is read.
 
+use evenkeel_core::placement::slots;
 use evenkeel_engine::ValueType;
 
 use crate::evaluation::{Chunking, Seen, View};
@@ -67,7 +68,11 @@ impl View for WallTimeView<'_> {
     }
 
     fn get_typed(&self, key: &[u8]) -> (Seen<'_>, ValueType) {
-        let (mut seen, value_type) = self.view.get_typed(key);
+        self.get_in_slot(slots::slot(key), key)
+    }
+
+    fn get_in_slot(&self, slot: u16, key: &[u8]) -> (Seen<'_>, ValueType) {
+        let (mut seen, value_type) = self.view.get_in_slot(slot, key);
         if let Seen::Present { expires_at_ms, .. } | Seen::PresentElsewhere { expires_at_ms, .. } =
             &mut seen
         {
@@ -78,6 +83,10 @@ impl View for WallTimeView<'_> {
 
     fn chunking(&self) -> Chunking {
         self.view.chunking()
+    }
+
+    fn needs_versions(&self) -> bool {
+        self.view.needs_versions()
     }
 
     fn observe_expiry(&self, at_ms: u64) {

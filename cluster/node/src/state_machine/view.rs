@@ -11,7 +11,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use evenkeel_core::placement::slots;
 use evenkeel_engine::ValueType;
-use evenkeel_engine::store::{Found, Rank, Store, Value};
+use evenkeel_engine::store::{Found, Lookup, Rank, Store, Value};
 
 use crate::command::Invocation;
 use crate::context::TtlSettings;
@@ -77,6 +77,8 @@ pub(crate) struct GroupView<'a> {
     /// Keys that may be spilled and were treated as absent. If there are any, the result of the
     /// evaluation is invalid.
     maybe_spilled: RefCell<Vec<Bytes>>,
+    needs_versions: bool,
+    first_lookup: Cell<Option<Lookup>>,
 }
 
 impl Fetched {
@@ -106,6 +108,8 @@ impl<'a> GroupView<'a> {
             logged_ms: 0,
             unlogged_expiry: Cell::new(false),
             maybe_spilled: RefCell::default(),
+            needs_versions: true,
+            first_lookup: Cell::new(None),
         }
     }
 
@@ -115,6 +119,16 @@ impl<'a> GroupView<'a> {
 
     pub(crate) fn with_chunking(self, chunking: Chunking) -> GroupView<'a> {
         GroupView { chunking, ..self }
+    }
+
+    /// Makes this the view of a read that is answered at once.
+    pub(crate) fn without_versions(self) -> GroupView<'a> {
+        GroupView { needs_versions: false, ..self }
+    }
+
+    /// Returns the first lookup in the store. If the command has only one key and is no write, it is of that key.
+    pub(crate) fn first_lookup(&self) -> Option<Lookup> {
+        self.first_lookup.get()
     }
 
     pub(crate) fn saw_collection(&self) -> bool {
@@ -167,7 +181,7 @@ impl<'a> GroupView<'a> {
         now_ms: u64,
     ) -> u64 {
         match self.overlay.and_then(|overlay| overlay.newest(key)) {
-            None if !self.is_resident(key) => ABSENT,
+            None if !self.is_resident(slots::slot(key), key) => ABSENT,
             None => {
                 let token = watch_token(self.store, delete_watermarks, key, now_ms);
                 let pending_delete =
@@ -192,12 +206,13 @@ impl<'a> GroupView<'a> {
         }
     }
 
-    fn find(&self, key: &[u8]) -> (Seen<'_>, ValueType) {
+    #[inline]
+    fn find(&self, slot: u16, key: &[u8]) -> (Seen<'_>, ValueType) {
         if let Some(pending) = self.overlay.and_then(|overlay| overlay.newest(key)) {
             self.speculative.set(true);
             return present(pending.value.as_ref(), pending.index.0);
         }
-        let Some((found, value_type)) = self.peek(key) else { return present(None, 0) };
+        let Some((found, value_type)) = self.peek(slot, key) else { return present(None, 0) };
         let (version, expires_at_ms) = (found.version, found.expires_at_ms);
         if is_expired(expires_at_ms, self.now_ms) && !is_expired(expires_at_ms, self.logged_ms) {
             self.unlogged_expiry.set(true);
@@ -214,14 +229,16 @@ impl<'a> GroupView<'a> {
         (seen, value_type)
     }
 
-    fn peek(&self, key: &[u8]) -> Option<(Found<'a>, ValueType)> {
-        self.is_resident(key).then(|| self.store.peek_typed(slots::slot(key), key))?
+    #[inline]
+    fn peek(&self, slot: u16, key: &[u8]) -> Option<(Found<'a>, ValueType)> {
+        let lookup = self.is_resident(slot, key).then(|| self.store.look_up(slot, key))?;
+        self.first_lookup.update(|first| first.or(Some(lookup)));
+        self.store.found_by(lookup)
     }
 
     /// Returns `false` if the key may be spilled, and records it for `check`.
-    fn is_resident(&self, key: &[u8]) -> bool {
-        let is_resident =
-            self.store.spilled_len() == 0 || !self.store.may_be_spilled(slots::slot(key), key);
+    fn is_resident(&self, slot: u16, key: &[u8]) -> bool {
+        let is_resident = self.store.spilled_len() == 0 || !self.store.may_be_spilled(slot, key);
         if !is_resident && !planted(Bug::SpilledKeyTreatedAsAbsent) {
             self.maybe_spilled.borrow_mut().push(Bytes::copy_from_slice(key));
         }
@@ -243,13 +260,21 @@ impl View for GroupView<'_> {
     }
 
     fn get_typed(&self, key: &[u8]) -> (Seen<'_>, ValueType) {
-        let (seen, value_type) = self.find(key);
+        self.get_in_slot(slots::slot(key), key)
+    }
+
+    fn get_in_slot(&self, slot: u16, key: &[u8]) -> (Seen<'_>, ValueType) {
+        let (seen, value_type) = self.find(slot, key);
         self.saw_collection.update(|it| it || Kind::of(value_type).is_some());
         (seen, value_type)
     }
 
     fn chunking(&self) -> Chunking {
         self.chunking
+    }
+
+    fn needs_versions(&self) -> bool {
+        self.needs_versions
     }
 
     fn observe_expiry(&self, at_ms: u64) {
@@ -274,12 +299,21 @@ impl View for GroupView<'_> {
 }
 
 /// Records an access to each key of a command, for the eviction policy and the hit and miss
-/// counters.
-pub(crate) fn touch_keys(store: &mut Store, command: &Invocation<'_>) {
+/// counters. `first_lookup` is the first one of its evaluation, if the store has not changed since.
+#[inline]
+pub(crate) fn touch_keys(
+    store: &mut Store,
+    command: &Invocation<'_>,
+    first_lookup: Option<Lookup>,
+) {
+    if let Some(lookup) = first_lookup.filter(|_| command.only_key().is_some()) {
+        return store.record_read(lookup);
+    }
+
     for key in command.keys() {
-        let slot = slots::slot(key);
+        let slot = command.slot_of(key);
         if !store.may_be_spilled(slot, key) {
-            let _found = store.get(slot, key);
+            store.record_read(store.look_up(slot, key));
         }
     }
 }

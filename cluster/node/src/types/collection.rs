@@ -12,12 +12,10 @@
 //!        only in a hash with TTLs: a second tree, and the earliest expiry time (8)
 //! ```
 
-use std::rc::Rc;
-
 use evenkeel_engine::ValueType;
 use evenkeel_engine::limits::VALUE_SIZE_MAX;
 
-use self::chunks::Chunks;
+use self::chunks::{Chunks, ROOT_CAPACITY};
 pub(crate) use self::chunks::{
     ELEMENT_SIZE_MAX, READ_AHEAD_ROUND_MIN, READ_AHEAD_TOTAL_MAX, put_marker, type_of_node,
 };
@@ -169,11 +167,11 @@ impl<'v, 'a> Evaluation<'v, 'a> {
         let key = collection.chunks.root;
         if collection.is_changed && collection.needs_key() {
             let root = collection.encode(self.view.chunking().collections)?;
-            let mut chunks: Vec<Update<'a>> = collection.chunks.writes;
-            if self.writes.is_empty() {
-                self.writes = chunks;
+            let chunks: Vec<Update<'a>> = collection.chunks.writes;
+            if self.writes.is_empty() && !chunks.is_empty() {
+                self.writes = chunks.into();
             } else {
-                self.writes.append(&mut chunks);
+                chunks.into_iter().for_each(|chunk| self.writes.push(chunk));
             }
             self.writes.push(Update { events, ..Update::put(key, root, collection.expires_at_ms) });
         } else if collection.is_changed && collection.key_exists {
@@ -197,7 +195,7 @@ impl<'v, 'a> Evaluation<'v, 'a> {
     }
 
     fn chunks_of(&mut self, key: &'a [u8]) -> Chunks<'v, 'a> {
-        Chunks::new(self.view, key, Rc::clone(self.read_size.get_or_insert_default()))
+        Chunks::new(self, key)
     }
 
     fn empty(&mut self, key: &'a [u8], kind: Kind) -> Collection<'v, 'a> {
@@ -265,7 +263,7 @@ impl<'v> Collection<'v, '_> {
             self.ordered.detach(&mut self.chunks)?;
             self.members.detach(&mut self.chunks)?;
         }
-        let mut root = Vec::with_capacity(64);
+        let mut root = Vec::with_capacity(ROOT_CAPACITY);
         put_number(self.added_count, &mut root);
         put_number(self.element_size_max as u64, &mut root);
         let mut is_large = self.ordered.store(&mut self.chunks, &mut root)?;
@@ -281,7 +279,9 @@ impl<'v> Collection<'v, '_> {
         }
         let id = self.chunks.id.filter(|_| is_large && stores_chunks);
         if id.is_some() {
-            root = [self.chunks.encode_head(), root].concat();
+            let mut with_head = self.chunks.encode_head();
+            with_head.extend_from_slice(&root);
+            root = with_head;
         }
         if u32::try_from(self.item_count()).is_err() {
             return Err(rejected(format!("ERR a collection can have {} elements", u32::MAX)));

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use evenkeel_engine::ValueType;
 
 use super::collection::{Element, Kind};
-use crate::evaluation::{Chunking, EvalError, Evaluation, Seen, Update, View};
+use crate::evaluation::{Chunking, EvalError, Evaluation, Seen, Update, Updates, View};
 
 /// One key with its chunks, as a log would store them.
 #[derive(Clone, Default)]
@@ -44,7 +44,7 @@ impl DetachedValue {
         Ok(value)
     }
 
-    pub(crate) fn apply(&mut self, writes: Vec<Update<'_>>) {
+    pub(crate) fn apply(&mut self, writes: Updates<'_>) {
         for Update { key, value, value_type, expires_at_ms, .. } in writes {
             let Some(value) = value else {
                 self.entries.remove(&*key);

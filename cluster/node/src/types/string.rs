@@ -14,7 +14,7 @@ use super::collection::sparse_string::SparseString;
 use super::collection::{damaged, each};
 use crate::evaluation::{
     Chunking, EvalError, Evaluation, LiveKey, REPLY_SIZE_MAX, SPARSE_SIZE_MAX, STRING_SIZE_MAX,
-    Seen, VALUE_FRAMING_SIZE, View, rejected,
+    Seen, VALUE_FRAMING_SIZE, View, WrittenBytes, rejected,
 };
 
 /// A change to a string of at most this many bytes rewrites all of it.
@@ -201,7 +201,7 @@ impl<'v, 'a> Evaluation<'v, 'a> {
     pub(crate) fn put(
         &mut self,
         key: &'a [u8],
-        value: impl Into<Cow<'a, [u8]>>,
+        value: impl Into<WrittenBytes<'a>>,
         expires_at_ms: u64,
     ) -> Result<'a, ()> {
         let value = value.into();

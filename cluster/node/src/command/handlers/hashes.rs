@@ -98,7 +98,7 @@ fn increment<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> Ev
     let new = old
         .checked_add(delta)
         .ok_or_else(|| rejected("ERR increment or decrement would overflow"))?;
-    hash.put_keeping_ttl(field, new.to_string().as_bytes())?;
+    hash.put_keeping_ttl(field, itoa::Buffer::new().format(new).as_bytes())?;
     evaluation.save(hash, &[Event::Hash("hincrby")]).map(|()| Reply::Integer(new))
 }
 

@@ -24,7 +24,9 @@ use crate::command::properties::{
 use crate::command::registry::{DataCommand, Handler};
 use crate::command::scatter::Merge;
 use crate::evaluation::events::Event;
-use crate::evaluation::{EvalError, EvalResult, Evaluation, rejected, reply_too_large};
+use crate::evaluation::{
+    EvalError, EvalResult, Evaluation, WrittenBytes, rejected, reply_too_large,
+};
 use crate::types::string::StringValue;
 
 #[rustfmt::skip] // One row per line.
@@ -257,7 +259,8 @@ fn incr_by<'a>(
     let new = old
         .checked_add(delta)
         .ok_or_else(|| rejected("ERR increment or decrement would overflow"))?;
-    evaluation.put(key, new.to_string().into_bytes(), string.expires_at_ms)?;
+    let text = WrittenBytes::join([itoa::Buffer::new().format(new).as_bytes()]);
+    evaluation.put(key, text, string.expires_at_ms)?;
     Ok(Reply::Integer(new))
 }
 

@@ -1,8 +1,6 @@
 //! Runs a script, and the commands that it calls.
 
 use std::cell::Cell;
-use std::collections::BTreeMap;
-use std::fmt::Write;
 
 use bytes::Bytes;
 use evenkeel_lua::{Budget, Host};
@@ -13,14 +11,19 @@ use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::peer::pubsub::Publication;
 use evenkeel_wire::reply::Reply;
 use evenkeel_wire::table::FLAG_READONLY;
+use smallvec::SmallVec;
 
 use super::server_commands::NOT_ALLOWED;
 use super::{Script, ScriptReply, rights, sort};
+use crate::command::registry::DataCommand;
 use crate::command::transaction::Buffer;
 use crate::command::{AllKeys, Invocation, OwnedInvocation, publish, scan};
 use crate::evaluation::events::Event;
 
 const READ_ONLY: &str = "ERR Write commands are not allowed from read-only scripts.";
+
+/// The usual size of a command's name and its count in `ScriptReply::calls`, in bytes.
+const CALL_TEXT_SIZE: usize = 16;
 
 thread_local! {
     pub(super) static STOP_COUNT: Cell<u64> = const { Cell::new(0) };
@@ -42,7 +45,8 @@ struct ScriptHost<'a, 'b> {
     abort: Option<Reply>,
     /// The reply to `TIME`, once the script has asked.
     time_us: Option<u64>,
-    calls: BTreeMap<&'static str, u32>,
+    /// How often the script has called each data command.
+    calls: SmallVec<[(&'static DataCommand, u32); 4]>,
 }
 
 impl Script {
@@ -59,13 +63,19 @@ impl Script {
             result,
             abort: None,
             time_us: None,
-            calls: BTreeMap::new(),
+            calls: SmallVec::new(),
         };
         let inputs = [&self.keys[..], &self.values];
         let outcome = evenkeel_lua::run(&self.source, inputs, self.seed, &mut host, budget);
         host.buffer.read_ahead(self.routing_keys());
-        for (name, count) in host.calls {
-            write!(host.result.calls, "{name} {count} ").ok();
+        host.result.calls.reserve(CALL_TEXT_SIZE * host.calls.len());
+        for (row, count) in host.calls {
+            host.result.calls.extend([
+                row.spec().name,
+                " ",
+                itoa::Buffer::new().format(count),
+                " ",
+            ]);
         }
         match outcome {
             Ok(reply) => Ok(ScriptReply { reply, ..host.result }.encode()),
@@ -166,10 +176,17 @@ impl ScriptHost<'_, '_> {
         } else if command.has_key_patterns() {
             return self.sort(command);
         } else {
-            *self.calls.entry(command.row.spec().name).or_default() += 1;
+            self.count_call(command.row);
             self.add_keys(command)?;
             return self.buffer.call(command, words);
         }))
+    }
+
+    fn count_call(&mut self, row: &'static DataCommand) {
+        match self.calls.iter_mut().find(|(known, _)| std::ptr::eq(*known, row)) {
+            Some((_, count)) => *count += 1,
+            None => self.calls.push((row, 1)),
+        }
     }
 
     fn add_keys(&mut self, command: &Invocation<'_>) -> Result<(), Reply> {

@@ -1,10 +1,10 @@
 //! Collects the reads and the writes of a transaction, on top of a view.
 
-use std::borrow::Cow;
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use evenkeel_core::placement::slots;
 use evenkeel_core::planted::PlantedBug;
 use evenkeel_engine::ValueType;
 use evenkeel_wire::error::ErrorKind;
@@ -16,7 +16,7 @@ use super::prediction::Prediction;
 use super::{Environment, lacks_values};
 use crate::command::Invocation;
 use crate::evaluation::hidden_keys::{self, CopyRequest, is_hidden};
-use crate::evaluation::{Chunking, Seen, Update, View, Write, value_size};
+use crate::evaluation::{Chunking, Seen, Update, View, Write, WrittenBytes, value_size};
 use crate::long_work;
 use crate::types::collection::{READ_AHEAD_ROUND_MIN, READ_AHEAD_TOTAL_MAX};
 use crate::types::string::missing_chunks;
@@ -117,7 +117,7 @@ impl Effects {
     /// Removes and returns the writes to tables, which `writes` leaves out.
     pub(crate) fn take_table_writes<'w>(&mut self) -> impl Iterator<Item = Update<'w>> {
         std::mem::take(&mut self.table_chunks).into_iter().map(|((id, number), chunk)| Update {
-            value: chunk.map(Cow::Owned),
+            value: chunk.map(WrittenBytes::Owned),
             ..Update::delete(hidden_keys::table_chunk(id, number))
         })
     }
@@ -342,7 +342,8 @@ impl<'a> Buffer<'a> {
         Update { key, value, .. }: Update<'_>,
     ) -> Result<(), Reply> {
         let size = value.as_ref().map_or(0, |chunk| chunk.len());
-        let old = self.effects.table_chunks.insert(place, value.map(Cow::into_owned)).flatten();
+        let old =
+            self.effects.table_chunks.insert(place, value.map(WrittenBytes::into_owned)).flatten();
         self.usage.add_write(&key, size, old.map_or(0, |chunk| chunk.len()));
         self.usage.check_memory(self.environment.destination)
     }
@@ -358,6 +359,10 @@ impl View for Buffer<'_> {
     }
 
     fn get_typed(&self, key: &[u8]) -> (Seen<'_>, ValueType) {
+        self.get_in_slot(slots::slot(key), key)
+    }
+
+    fn get_in_slot(&self, slot: u16, key: &[u8]) -> (Seen<'_>, ValueType) {
         match self.effects.keys.get(key) {
             Some(KeyEffects { is_deleted: true, .. }) => (Seen::Absent, ValueType::STRING),
             // The version of a buffered value is never used.
@@ -371,7 +376,7 @@ impl View for Buffer<'_> {
             {
                 (Seen::Absent, ValueType::STRING)
             }
-            _ => self.environment.view.get_typed(key),
+            _ => self.environment.view.get_in_slot(slot, key),
         }
     }
 

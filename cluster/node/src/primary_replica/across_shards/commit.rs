@@ -2,7 +2,6 @@
 //!
 //! **Invariant.** A shard's intent or marks end in the same write as the outcome. It is not handed over in between.
 
-use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use evenkeel_core::consensus::{Micros, ReplicaId};
@@ -239,7 +238,7 @@ impl Participant {
 
 fn update_of(write: &KeyWrite) -> Update<'_> {
     Update {
-        value: write.value.as_deref().map(Cow::Borrowed),
+        value: write.value.as_deref().map(Into::into),
         value_type: ValueType::from_byte(write.value_type as u8),
         expires_at_ms: write.expires_at_ms,
         ..Update::delete(&write.key[..])

@@ -1,11 +1,16 @@
-//! Shortcuts for the gateway: `GET` without allocating a reply, and prefetching keys into the CPU
-//! cache.
+//! Shortcuts for the gateway: reads that need no task, `GET` without allocating a reply, and prefetching keys into
+//! the CPU cache.
+
+use std::cell::Ref;
 
 use evenkeel_core::placement::slots;
 use evenkeel_engine::ValueType;
+use evenkeel_engine::limits::VALUE_SIZE_MAX;
 use evenkeel_engine::store::{self, Value};
+use evenkeel_wire::reply::Reply;
 
 use crate::api::{Hint, KEYSPACE_CACHE, KEYSPACE_DEFAULT};
+use crate::command::Invocation;
 use crate::context::Shards;
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::replication::Group;
@@ -35,16 +40,7 @@ impl Router {
         order: &PipelineOrder,
         take: impl FnOnce(Option<&[u8]>) -> T,
     ) -> Option<T> {
-        let number = self.group_of_key(shards, slot, key);
-        if !order.may_read_at_once(number) {
-            return None; // This read must finish after earlier commands, which may be retried.
-        }
-        let group = self.groups.get(number);
-        if shards.are_ranges() {
-            let held = group.bounds(&self.context)?.held;
-            (!held.start.is_after(key) && held.end.is_after(key)).then_some(())?;
-        }
-
+        let group = self.group_to_read(shards, slot, key, order)?;
         let found = match self.time_under_lease(&group) {
             Some(now_ms) => self.look_up(&group, slot, key, now_ms, take)?,
             None => {
@@ -57,6 +53,46 @@ impl Router {
             }
         };
         if let Lookup::Taken(taken) = found { Some(taken) } else { None }
+    }
+
+    /// Answers a read on the arguments as they have arrived. Returns `None` unless its keys are in one hash slot, and
+    /// this node may serve it as the leader without waiting.
+    #[inline]
+    pub(crate) fn read_now(
+        &self,
+        shards: Shards,
+        command: &Invocation<'_>,
+        order: &PipelineOrder,
+    ) -> Option<Reply> {
+        let slot =
+            command.only_slot().filter(|_| !command.is_write() && !command.is_on_leases())?;
+        let key = if shards.are_ranges() { command.single_key()? } else { &[] };
+        let group = self.group_to_read(shards, slot, key, order)?;
+
+        let is_within_limits = command.arguments.size() <= VALUE_SIZE_MAX;
+        is_within_limits.then(|| self.leader.read_at_once(&group, slot, command))?
+    }
+
+    /// Returns the group of a key, unless a read of it must take its place in the pipeline, or the key is moving.
+    #[inline]
+    fn group_to_read(
+        &self,
+        shards: Shards,
+        slot: u16,
+        key: &[u8],
+        order: &PipelineOrder,
+    ) -> Option<Ref<'_, Group>> {
+        let number = self.group_of_key(shards, slot, key);
+        if !order.may_read_at_once(number) {
+            return None; // This read must finish after earlier commands, which may be retried.
+        }
+
+        let group = self.groups.get(number);
+        if shards.are_ranges() {
+            let held = group.bounds(&self.context)?.held;
+            (!held.start.is_after(key) && held.end.is_after(key)).then_some(())?;
+        }
+        Some(group)
     }
 
     /// Returns the group's time if this node may serve its reads as the leader.

@@ -5,7 +5,6 @@
 
 use std::borrow::Cow;
 use std::cell::{Cell, RefCell};
-use std::rc::Rc;
 
 use evenkeel_core::probes::Probe;
 use evenkeel_engine::ValueType;
@@ -18,7 +17,8 @@ use super::tree_node::{Stored, Subtree, TreeNode, put_number, take_number};
 use super::{Result, damaged, id_of};
 use crate::diagnostics::buggify::batch_limit;
 use crate::evaluation::{
-    ChunkPart, Chunking, EvalError, Seen, Update, View, hidden_keys, rejected,
+    ChunkPart, Chunking, EvalError, Evaluation, Seen, Update, View, WrittenBytes, hidden_keys,
+    rejected,
 };
 use crate::long_work;
 
@@ -47,6 +47,8 @@ pub(crate) const READ_AHEAD_TOTAL_MAX: usize = 8 * 1024 * 1024;
 /// Larger chunks are not read ahead.
 const READ_AHEAD_SIZE_MAX: usize = 8 * LEAF_SIZE_MAX;
 
+/// The size of most roots with chunks, in bytes.
+pub(super) const ROOT_CAPACITY: usize = 128;
 /// A change of one element of a large collection rarely has more writes.
 const USUAL_WRITE_COUNT: usize = 8;
 /// After this many searches in a collection, its nodes are decoded and kept for the following ones.
@@ -70,11 +72,14 @@ pub(super) struct Chunks<'v, 'a> {
     view: &'v dyn View,
     chunking: Chunking,
     pub(super) root: &'a [u8],
+    slot: u16,
     /// `None` if the collection has no chunks.
     pub(super) id: Option<u64>,
     next_number: u64,
     /// The bytes that the command has read of all its collections.
-    read_size: Rc<Cell<usize>>,
+    command_read_size: Option<&'v Cell<usize>>,
+    /// The same for this collection, if it is read outside a command.
+    own_read_size: Cell<usize>,
     /// The leaves below the branch that was decoded last, while the request reads ahead.
     siblings: RefCell<Vec<u64>>,
     direct_search_count: Cell<u8>,
@@ -86,13 +91,16 @@ pub(super) struct Chunks<'v, 'a> {
 }
 
 impl<'v, 'a> Chunks<'v, 'a> {
-    pub(super) fn new(view: &'v dyn View, root: &'a [u8], read_size: Rc<Cell<usize>>) -> Self {
+    pub(super) fn new(evaluation: &Evaluation<'v, 'a>, root: &'a [u8]) -> Self {
+        let view = evaluation.view;
         Chunks {
             view,
             root,
+            slot: evaluation.slot_of(root),
             id: None,
             next_number: 0,
-            read_size,
+            command_read_size: evaluation.read_size,
+            own_read_size: Cell::new(0),
             siblings: RefCell::default(),
             direct_search_count: Cell::new(0),
             recent: Default::default(),
@@ -111,7 +119,7 @@ impl<'v, 'a> Chunks<'v, 'a> {
     }
 
     pub(super) fn encode_head(&self) -> Vec<u8> {
-        let mut head = Vec::with_capacity(64);
+        let mut head = Vec::with_capacity(ROOT_CAPACITY);
         head.extend(self.id.expect("the value has chunks").to_le_bytes());
         put_number(self.next_number, &mut head);
         head
@@ -321,15 +329,20 @@ impl<'v, 'a> Chunks<'v, 'a> {
         Ok(true)
     }
 
+    fn read_size(&self) -> &Cell<usize> {
+        self.command_read_size.unwrap_or(&self.own_read_size)
+    }
+
     pub(super) fn has_read_much(&self) -> bool {
-        READ_SIZE_MAX / 8 < self.read_size.get()
+        READ_SIZE_MAX / 8 < self.read_size().get()
     }
 
     pub(super) fn charge(&self, size: usize) -> Result<()> {
         let counted = if self.is_removing { size / REMOVAL_FACTOR } else { size };
-        self.read_size.update(|it| it.saturating_add(counted));
+        let total = self.read_size().get().saturating_add(counted);
+        self.read_size().set(total);
         let size_max = || READ_SIZE_MAX << u8::from(self.chunking.allows_long_work());
-        if self.read_size.get() <= READ_SIZE_MAX || self.read_size.get() <= size_max() {
+        if total <= READ_SIZE_MAX || total <= size_max() {
             return if long_work::allows(size) {
                 Ok(())
             } else {
@@ -355,15 +368,19 @@ impl<'v, 'a> Chunks<'v, 'a> {
             return self.charge(chunk.len().min(used)).map(|()| chunk);
         }
         let key = self.key(id, number);
-        match self.view.get(&key) {
+        match self.view.get_in_slot(self.slot, &key).0 {
             Seen::Present { value, .. } => self.charge(value.len().min(used)).map(|()| value),
             Seen::PresentElsewhere { size, .. } => {
                 Probe::ChunkReadFromDisk.reach();
                 self.charge(size as usize)?;
-                let is_wanted = |key: &Vec<u8>| matches!(self.view.get(key), Seen::PresentElsewhere { size, .. } if size as usize <= READ_AHEAD_SIZE_MAX);
+                let is_wanted = |key: &WrittenBytes<'_>| matches!(self.view.get(key), Seen::PresentElsewhere { size, .. } if size as usize <= READ_AHEAD_SIZE_MAX);
                 let siblings = self.siblings.take().into_iter().map(|it| self.key(id, it));
                 Err(EvalError::NeedValues(
-                    siblings.filter(is_wanted).chain([key]).map(Cow::Owned).collect(),
+                    siblings
+                        .filter(is_wanted)
+                        .chain([key])
+                        .map(|key| Cow::Owned(key.into_owned()))
+                        .collect(),
                 ))
             }
             Seen::Absent => Err(damaged()),
@@ -431,10 +448,10 @@ impl<'v, 'a> Chunks<'v, 'a> {
         self.rewrite(write, splice.bytes)
     }
 
-    fn key(&self, id: u64, number: u64) -> Vec<u8> {
+    fn key(&self, id: u64, number: u64) -> WrittenBytes<'static> {
         match self.chunking.tables {
             true => hidden_keys::table_chunk(id, number),
-            false => hidden_keys::chunk(self.root, id, number),
+            false => hidden_keys::chunk_in_slot(self.slot, id, number),
         }
     }
 }

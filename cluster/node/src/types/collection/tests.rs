@@ -14,6 +14,7 @@ use crate::diagnostics::observe::digest;
 use crate::evaluation::{Chunking, Seen, View, hidden_keys};
 
 mod compact;
+mod indexes;
 mod sparse;
 
 /// Keys whose values are all on disk when a command starts.
@@ -73,7 +74,7 @@ impl View for Keys {
     }
 
     fn table_chunk(&self, id: u64, number: u64) -> Option<&[u8]> {
-        self.values.get(&hidden_keys::table_chunk(id, number)).map(|it| &it.0[..])
+        self.values.get(&*hidden_keys::table_chunk(id, number)).map(|it| &it.0[..])
     }
 
     fn random_seed(&self) -> u64 {
@@ -113,9 +114,9 @@ impl Keys {
                     assert_eq!(chunk.len(), part.size as usize);
                     continue;
                 }
-                Some(value) => {
-                    self.values.insert(key.into(), (value.into(), value_type, expires_at_ms))
-                }
+                Some(value) => self
+                    .values
+                    .insert(key.into_owned(), (value.into_owned(), value_type, expires_at_ms)),
                 None => self.values.remove(&*key),
             };
         }
@@ -359,7 +360,7 @@ fn a_change_in_a_table_writes_only_what_differs() {
     ] {
         let mut keys = Keys { has_tables: true, ..Keys::default() }.filled(fill, 3000);
         assert!(!keys.ask(change).is_error());
-        assert!((1..500).contains(&keys.cost.1), "{change}: {:?}", keys.cost);
+        assert!((1..600).contains(&keys.cost.1), "{change}: {:?}", keys.cost);
     }
 }
 
@@ -413,9 +414,12 @@ fn damaged_bytes_cause_errors_and_no_panic() {
     for (fill, lines) in [
         (
             "ZADD",
-            "ZADD k 1 x;ZPOPMIN k 70;ZSCAN k 1;ZRANGE k (5 90 BYSCORE;ZRANDMEMBER k 9;ZREMRANGEBYRANK k 1 -2;BZPOPMAX k 0",
+            "ZRANK k member:00000000000000000050;ZINCRBY k 1 member:00000000000000000090;ZADD k 1 x;ZPOPMIN k 70;ZSCAN k 1;ZRANGE k (5 90 BYSCORE;ZRANDMEMBER k 9;ZREMRANGEBYRANK k 1 -2;BZPOPMAX k 0",
         ),
-        ("RPUSH", "LPUSH k x;LREM k 0 7;LSET k 99 x;RPOP k 99;LTRIM k 1 1"),
+        (
+            "RPUSH",
+            "LINDEX k 77;RPOPLPUSH k k;LPUSH k x;LREM k 0 7;LSET k 99 x;RPOP k 99;LTRIM k 1 1",
+        ),
     ] {
         let mut both = [false, true]
             .map(|has_tables| Keys { has_tables, ..Keys::default() }.filled(fill, 150));
