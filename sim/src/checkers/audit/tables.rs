@@ -77,7 +77,7 @@ const ALLOWANCES: &[(Allowance, &str)] = &[
     (Fixed(65), "Metrics.errors"),
     (Fixed(256), "RecentEvents.events"),
     // Caches that only a new entry shortens.
-    (Fixed(65_536), "Pool.places Pool.shares Share.sources Firewall.addresses"),
+    (Fixed(65_536), "Pool.places Pool.by_text Pool.shares Share.sources Firewall.addresses"),
     (PerKeyspace(256), "Calls.recent_writes"),
     (Fixed(256), "MemoryPool.old_accesses"),
     (PerShard(256), "Locks.released"),

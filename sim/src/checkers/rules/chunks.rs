@@ -164,10 +164,17 @@ impl Value {
         } else {
             parent.split_off(..(link >> 1) as usize)
         };
-        let mut node = node.unwrap_or_default();
+        let mut node = without_index(node.unwrap_or_default());
         while height != 0 && !node.is_empty() {
             self.visit_subtree(&mut node, height - 1, found);
         }
+    }
+}
+
+fn without_index(node: &[u8]) -> &[u8] {
+    match node {
+        [0x80, 0, size, rest @ ..] => &rest[usize::from(*size)..],
+        _ => node,
     }
 }
 
