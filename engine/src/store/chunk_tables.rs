@@ -11,14 +11,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
+use foldhash::fast::FixedState;
+use hashbrown::HashMap;
+
 use super::arena::{QUEUES, Queue, rounded, size_class};
 use super::item::Header;
 use super::{Evicted, Store, Tier, Value};
 use crate::ValueType;
 use crate::index::{ItemAddress, Tag};
 
-/// The memory of one chunk's entry, in bytes. B-tree nodes are about half full.
-const ENTRY_BYTES: u64 = 64;
+/// The memory of one chunk's entries in a table, in bytes, when that is about 60% full.
+const ENTRY_BYTES: u64 = 72;
 
 /// An `EvictionListener` that also gets the value's type and, for a root, its table.
 #[doc(hidden)]
@@ -28,7 +31,9 @@ pub type TableEvictionListener = Box<dyn FnMut(&Evicted<'_>, ValueType, Option<&
 #[doc(hidden)]
 #[derive(Default)]
 pub struct ChunkTable {
-    chunks: BTreeMap<u64, Vec<u8>>,
+    chunks: HashMap<u64, Vec<u8>, FixedState>,
+    /// The keys of `chunks`.
+    numbers: BTreeSet<u64>,
     bytes: u64,
     version: u64,
     /// The key of the latest root.
@@ -78,7 +83,7 @@ impl ChunkTable {
 
     /// Returns chunks with their numbers, in order.
     pub fn range(&self, numbers: Range<u64>) -> impl DoubleEndedIterator<Item = (u64, &[u8])> {
-        self.chunks.range(numbers).map(|(number, chunk)| (*number, &chunk[..]))
+        self.numbers.range(numbers).map(|number| (*number, &self.chunks[number][..]))
     }
 
     pub fn bytes(&self) -> u64 {
@@ -112,6 +117,9 @@ impl OpenTable<'_> {
 
     pub fn put(&mut self, number: u64, bytes: &[u8]) {
         let old = self.table.chunks.insert(number, join([bytes]));
+        if old.is_none() {
+            self.table.numbers.insert(number);
+        }
         self.count(old.map(|chunk| chunk.len()), Some(bytes.len()));
     }
 
@@ -136,7 +144,15 @@ impl OpenTable<'_> {
 
     /// Returns `false` if there is no such chunk.
     pub fn remove(&mut self, number: u64) -> bool {
-        self.table.chunks.remove(&number).map(|old| self.count(Some(old.len()), None)).is_some()
+        let ChunkTable { chunks, numbers, .. } = &mut *self.table;
+        let Some(old) = chunks.remove(&number) else { return false };
+        numbers.remove(&number);
+        if 4 * chunks.len() < chunks.capacity() {
+            chunks.shrink_to_fit();
+        }
+
+        self.count(Some(old.len()), None);
+        true
     }
 
     fn count(&mut self, old_size: Option<usize>, new_size: Option<usize>) {

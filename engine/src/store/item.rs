@@ -12,7 +12,8 @@
 //!                      replaced a longer one
 //!    4, …  version     MemoryOnly: the low 32 bits; BackedByLog: varint, all 64 bits
 //!    –, 8  deadline    Unix milliseconds, only if the key expires
-//!    –, …  pointer     BackedByLog: varints segment, offset, size, operation
+//!    –, …  pointer     BackedByLog: the low 16 bits of the offset, then varints of its other bits,
+//!                      segment, size and operation
 //!    …     key
 //!    –, …  value       unless only the log holds it
 //! ```
@@ -35,6 +36,9 @@ const VOLATILE: u8 = 0x40;
 const KEY_SIZE_FOLLOWS: u8 = 0x3f;
 /// Usage and flags, two sizes, version, deadline and pointer.
 pub(super) const HEADER_SIZE_MAX: usize = 2 + 2 * 5 + 10 + 8 + 4 * 5;
+/// With these fixed bytes, all offsets below 8 MiB have one size. A header then seldom grows when its key is
+/// overwritten, which would move the item.
+const LOW_OFFSET_SIZE: usize = size_of::<u16>();
 
 /// The location of a value in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -113,9 +117,9 @@ impl Header {
             Tier::MemoryOnly => 4,
             Tier::BackedByLog => {
                 let Location { segment, offset, size } = self.pointer.location;
-                let pointer = [segment, offset, size, self.pointer.operation];
+                let pointer = [offset >> u16::BITS, segment, size, self.pointer.operation];
                 let pointer: usize = pointer.into_iter().map(|part| varint_size(part.into())).sum();
-                varint_size(self.version) + pointer
+                varint_size(self.version) + LOW_OFFSET_SIZE + pointer
             }
         };
         let header = 2 + key_size + varint_size(self.typed_size()) + rest + deadline;
@@ -178,7 +182,8 @@ impl Header {
         }
         if tier == Tier::BackedByLog {
             let Location { segment, offset, size } = self.pointer.location;
-            for part in [segment, offset, size, self.pointer.operation] {
+            target.push(&(offset as u16).to_le_bytes());
+            for part in [offset >> u16::BITS, segment, size, self.pointer.operation] {
                 target.push_varint(part.into());
             }
         }
@@ -204,8 +209,10 @@ impl Header {
         };
         let mut pointer = ValuePointer::default();
         if tier == Tier::BackedByLog {
+            let low_offset = u16::from_le_bytes(take(item, &mut at));
             let mut next = || read_varint(item, &mut at) as u32;
-            pointer.location = Location { segment: next(), offset: next(), size: next() };
+            let offset = next() << u16::BITS | u32::from(low_offset);
+            pointer.location = Location { segment: next(), offset, size: next() };
             pointer.operation = next();
         }
         Header {
@@ -260,7 +267,9 @@ fn short_key_range(tier: Tier, item: &[u8]) -> Option<Range<usize>> {
     let deadline = if flags & VOLATILE == 0 { 0 } else { 8 };
     let key_at = match tier {
         Tier::MemoryOnly => skip_varints(item, 2, 1) + 4 + deadline,
-        Tier::BackedByLog => skip_varints(item, skip_varints(item, 2, 2) + deadline, 4),
+        Tier::BackedByLog => {
+            skip_varints(item, skip_varints(item, 2, 2) + deadline + LOW_OFFSET_SIZE, 4)
+        }
     };
     Some(key_at..key_at + usize::from(key_size))
 }

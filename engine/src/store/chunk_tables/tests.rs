@@ -43,7 +43,9 @@ fn edit(table: &mut OpenTable<'_>, model: &mut Chunks, below: &mut impl FnMut(us
 fn check(store: &Store, model: &BTreeMap<u8, (u64, Chunks)>) {
     let mut queue_bytes = [0; QUEUES.len()];
     for (key, (_, chunks)) in model {
-        assert!(store.table_of(0, &[*key]).unwrap().chunks == *chunks);
+        let table = store.table_of(0, &[*key]).unwrap();
+        assert!(table.range(0..u64::MAX).eq(chunks.iter().map(|(number, it)| (*number, &it[..]))));
+        assert_eq!(table.chunks.len(), chunks.len());
         let root = store.find(0, Tag::of(store.hash(&[*key])), &[*key]).unwrap();
         let sizes = chunks.values().map(|chunk| ChunkTable::chunk_bytes(chunk.len()));
         queue_bytes[store.arena.queue(root) as usize] +=
