@@ -7,9 +7,11 @@
 //! **Invariant.** A summary has at most twice `KEPT_COUNT` keys.
 
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 use evenkeel_wire::peer::pubsub::traffic::HotKey;
+use foldhash::fast::FixedState;
+use hashbrown::HashMap;
 
 /// A longer key is counted by its first bytes.
 const KEY_SIZE_MAX: usize = 512;
@@ -45,8 +47,8 @@ struct State {
     earlier: VecDeque<Summary>,
 }
 
-/// By keyspace and key.
-type Summary = BTreeMap<(u32, Vec<u8>), Counts>;
+/// By keyspace and key. No result depends on its order.
+type Summary = HashMap<(u32, Vec<u8>), Counts, FixedState>;
 
 #[derive(Default, Clone, Copy)]
 struct Counts {

@@ -131,6 +131,13 @@ pub fn write_push_header<B: BufMut>(protocol: Protocol, count: usize, target: &m
 
 /// Appends a double, using the fewest digits that round-trip.
 pub fn write_double<B: BufMut>(number: f64, protocol: Protocol, target: &mut B) {
+    if protocol == Protocol::Resp2 && (1.0..1e15).contains(&number) && is_whole(number) {
+        // Most scores are whole numbers, which need no text in between.
+        let whole = number as u64;
+        write_number(b'$', u64::from(whole.ilog10() + 1), target);
+        return write_digits(whole, target);
+    }
+
     let text = double_text(number);
     match protocol {
         Protocol::Resp2 => write_bulk(text.as_bytes(), target),
@@ -146,7 +153,7 @@ pub fn double_text(number: f64) -> String {
         text.write_str("nan")
     } else if number.is_infinite() {
         text.write_str(if 0.0 < number { "inf" } else { "-inf" })
-    } else if ((1_u64 << 53) as f64..=(1_u64 << 62) as f64).contains(&size) {
+    } else if (1.0..=(1_u64 << 62) as f64).contains(&size) && is_whole(number) {
         write!(text, "{}", number as i64)
     // Redis writes up to seven zeros after the significant digits.
     } else if size == 0.0
@@ -163,6 +170,10 @@ pub fn double_text(number: f64) -> String {
     text
 }
 
+fn is_whole(number: f64) -> bool {
+    number == number as i64 as f64
+}
+
 fn write_boolean<B: BufMut>(value: bool, protocol: Protocol, target: &mut B) {
     match (protocol, value) {
         (Protocol::Resp2, _) => write_integer(i64::from(value), target),
@@ -177,8 +188,23 @@ fn write_header<B: BufMut>(marker: u8, values: &[Reply], target: &mut B) {
 
 /// Appends `marker`, `number` in decimal and a line break, with a single write.
 #[inline]
-pub(crate) fn write_number<B: BufMut>(marker: u8, mut number: u64, target: &mut B) {
+pub(crate) fn write_number<B: BufMut>(marker: u8, number: u64, target: &mut B) {
     let mut line = [0; DECIMAL_SIZE_MAX + 2];
+    let start = end_line_with(number, &mut line) - 1;
+    line[start] = marker;
+    target.put_slice(&line[start..]);
+}
+
+/// Like `write_number`, without a marker.
+fn write_digits<B: BufMut>(number: u64, target: &mut B) {
+    let mut line = [0; DECIMAL_SIZE_MAX + 2];
+    let start = end_line_with(number, &mut line);
+    target.put_slice(&line[start..]);
+}
+
+/// Puts a number and a line break at the end of `line`, and returns where they start.
+#[inline(always)]
+fn end_line_with(mut number: u64, line: &mut [u8; DECIMAL_SIZE_MAX + 2]) -> usize {
     let end = line.len();
     line[end - 2] = b'\r';
     line[end - 1] = b'\n';
@@ -188,12 +214,9 @@ pub(crate) fn write_number<B: BufMut>(marker: u8, mut number: u64, target: &mut 
         line[start] = b'0' + (number % 10) as u8;
         number /= 10;
         if number == 0 {
-            break;
+            return start;
         }
     }
-    start -= 1;
-    line[start] = marker;
-    target.put_slice(&line[start..]);
 }
 
 #[inline]

@@ -37,6 +37,8 @@ fn every_type_encodes_in_both_protocols() {
     check(&Reply::Set(vec![one.clone()]), "*1\\r\\n:1\\r\\n", "~1\\r\\n:1\\r\\n");
     check(&Reply::Push(vec![one]), "*1\\r\\n:1\\r\\n", ">1\\r\\n:1\\r\\n");
     check(&Reply::Double(1.5), "$3\\r\\n1.5\\r\\n", ",1.5\\r\\n");
+    check(&Reply::Double(1000.0), "$4\\r\\n1000\\r\\n", ",1000\\r\\n");
+    check(&Reply::Double(-999.0), "$4\\r\\n-999\\r\\n", ",-999\\r\\n");
     check(&Reply::Double(3.0), "$1\\r\\n3\\r\\n", ",3\\r\\n");
     check(&Reply::Double(f64::NEG_INFINITY), "$4\\r\\n-inf\\r\\n", ",-inf\\r\\n");
     check(&Reply::Double(f64::NAN), "$3\\r\\nnan\\r\\n", ",nan\\r\\n");

@@ -109,10 +109,15 @@ fn move_one<'a>(
 ) -> EvalResult<'a> {
     timeout.map(parse_timeout).transpose()?;
     let mut source = evaluation.open(argument(arguments, 0)?, LIST)?;
+    let is_rotation = arguments.get(0) == arguments.get(1);
+    if is_rotation {
+        source.expect_several_changes();
+    }
+
     let ranks = from.ranks(0..1, source.len());
     let Some(element) = source.read(ranks.clone())?.pop() else { return Ok(Reply::Null) };
     source.remove_ranks(ranks)?;
-    let events: Events = if arguments.get(0) == arguments.get(1) {
+    let events: Events = if is_rotation {
         push_one(&mut source, to, &element.name)?;
         match (to, from) {
             (First, First) => &[Event::List("lpush"), Event::List("lpop")],
@@ -144,6 +149,7 @@ fn set<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalResu
     let rank = ranks_between(index, index, list.len())
         .next()
         .ok_or_else(|| rejected("ERR index out of range"))?;
+    list.expect_several_changes();
     list.remove_ranks(rank..rank + 1)?;
     list.insert(rank, [argument(arguments, 2)?])?;
     evaluation.save(list, &[Event::List("lset")]).map(|()| Reply::OK)

@@ -4,6 +4,7 @@ use evenkeel_wire::arguments::List;
 use evenkeel_wire::command::CommandError;
 use evenkeel_wire::reply::Reply;
 use evenkeel_wire::table::permissions::UPDATE;
+use smallvec::SmallVec;
 
 use self::ranges::By::{Name, Rank, Score};
 use super::arguments::{argument, keyword, pairs_from, parse_score};
@@ -121,11 +122,14 @@ fn add<'a>(
     increments: bool,
 ) -> EvalResult<'a> {
     let (options, first) = AddOptions::parse(arguments, increments)?;
-    let members =
-        pairs_from(arguments, first).map(|(score, name)| Some((parse_score(score)?, name)));
-    let members: Vec<(f64, &[u8])> =
-        members.collect::<Option<_>>().ok_or(CommandError::NotFloat)?;
-    let (mut set, mut last) = (evaluation.open(argument(arguments, 0)?, SortedSet)?, None);
+    let mut members = SmallVec::<[(f64, &[u8]); 4]>::new();
+    for (score, name) in pairs_from(arguments, first) {
+        let Some(score) = parse_score(score) else { return Err(CommandError::NotFloat.into()) };
+        members.push((score, name));
+    }
+
+    let mut set = evaluation.open(argument(arguments, 0)?, SortedSet)?;
+    let mut last = None;
     let mut count = 0;
     set.edit(members.iter().map(|(_, name)| *name), |index, old| {
         last = options.new_score(old, members[index].0)?;

@@ -39,6 +39,8 @@ use crate::task::{Request, Task, WriteClass};
 
 /// A read from disk fetches a whole entry, so a batch is small.
 const COUNT_MAX: usize = 32;
+/// A new batch has space for this many writes.
+const USUAL_COUNT: usize = 8;
 const SIZE_MAX: usize = 3 * 1024;
 /// An entry with several values is not compressed, so a write that might be compressed stays alone.
 const SMALL_SIZE_MAX: usize = 192;
@@ -107,8 +109,13 @@ impl OpenBatches {
     fn get_or_open(&mut self, id: BatchId) -> &mut Batch {
         let position = *self.positions.entry(id).or_insert(self.all.len());
         if position == self.all.len() {
-            let (statements, members, responders) = Default::default();
-            self.all.push(Batch { id, statements, members, responders, size: 0 });
+            self.all.push(Batch {
+                id,
+                statements: Vec::with_capacity(USUAL_COUNT),
+                members: Vec::with_capacity(USUAL_COUNT),
+                responders: Vec::with_capacity(USUAL_COUNT),
+                size: 0,
+            });
         }
         &mut self.all[position]
     }

@@ -192,9 +192,12 @@ impl<'v> Branch<'v> {
 #[inline(always)]
 pub(super) fn find_child<'v>(
     branch: EncodedNode<'v>,
-    is_reached: impl Fn(usize, &[u8]) -> bool,
+    is_reached: impl Fn(usize, &[u8]) -> bool + Copy,
 ) -> Option<(usize, Child<'v>)> {
-    let (start, _) = branch.bisect::<BRANCH_POINT_SIZE>(|point, it| is_reached(point.rank, it));
+    let (start, _) = branch.bisect::<BRANCH_POINT_SIZE>(
+        #[inline(always)]
+        |point, it| is_reached(point.rank, it),
+    );
     let Point { offset, rank } = search(branch.entries, start, is_reached)?;
 
     let mut rest = &branch.entries[offset..];

@@ -10,8 +10,9 @@ use evenkeel_core::probes::Probe;
 use evenkeel_engine::ValueType;
 use evenkeel_engine::limits::VALUE_SIZE_MAX;
 
+use super::branch::Branch;
 use super::leaf::LEAF_SIZE_MAX;
-use super::node_index::{EncodedNode, NewIndex, split_index};
+use super::node_index::{EncodedNode, KeptRun, NewIndex, split_index};
 use super::splice::Splice;
 use super::tree_node::{Stored, Subtree, TreeNode, put_number, take_number};
 use super::{Result, damaged, id_of};
@@ -53,6 +54,8 @@ pub(super) const ROOT_CAPACITY: usize = 128;
 const USUAL_WRITE_COUNT: usize = 8;
 /// After this many searches in a collection, its nodes are decoded and kept for the following ones.
 const DIRECT_SEARCH_COUNT_MAX: u8 = 4;
+/// A shorter run of a branch's entries is cheaper to read again than to leave out.
+const KEPT_RUN_SIZE_MIN: usize = 128;
 /// The levels of a tree, from the leaves up, whose latest nodes are remembered.
 const RECENT_LEVEL_COUNT: usize = 3;
 
@@ -63,6 +66,14 @@ pub(super) const INDEXED_CHUNK: ValueType = ValueType::from_byte(ValueType::CHUN
 pub(super) struct NodeChange<'v> {
     pub(super) old: EncodedNode<'v>,
     pub(super) splice: Splice,
+    /// A long part of the splice that changes nothing, as between the two ends of a list.
+    kept: Option<KeptRun>,
+}
+
+impl<'v> NodeChange<'v> {
+    pub(super) fn new(old: EncodedNode<'v>, splice: Splice) -> NodeChange<'v> {
+        NodeChange { old, splice, kept: None }
+    }
 }
 
 /// The number and the bytes of a chunk.
@@ -183,12 +194,17 @@ impl<'v, 'a> Chunks<'v, 'a> {
             && (self.chunking.splices || self.view.fetch_totals().0 < READ_AHEAD_ROUND_MIN)
     }
 
+    /// Makes the following searches decode their branches, which several changes can share.
+    pub(super) fn end_direct_searches(&self) {
+        self.direct_search_count.set(DIRECT_SEARCH_COUNT_MAX);
+    }
+
     /// Gives up the stored copy of a node that is changed or removed.
     pub(super) fn release(&mut self, subtree: &mut Subtree<'v>) {
         if let Some(Stored::Chunk(number)) = subtree.stored.take() {
             subtree.former = self.chunking.tables.then_some(self.writes.len() as u32);
-            if self.writes.is_empty() {
-                self.writes.reserve(USUAL_WRITE_COUNT);
+            if self.writes.capacity() == 0 {
+                self.writes = Vec::with_capacity(USUAL_WRITE_COUNT);
             }
             self.delete(number);
         }
@@ -250,7 +266,7 @@ impl<'v, 'a> Chunks<'v, 'a> {
         is_top: bool,
         target: &mut Vec<u8>,
     ) -> Result<bool> {
-        let unchanged = |old| NodeChange { old, splice: Splice::default() };
+        let unchanged = |old| NodeChange::new(old, Splice::default());
         let change = match (subtree.stored, subtree.node.take()) {
             (Some(Stored::Inline(bytes)), _) => unchanged(EncodedNode::new(bytes)),
             (Some(chunk), _) => {
@@ -258,21 +274,33 @@ impl<'v, 'a> Chunks<'v, 'a> {
                 return Ok(true);
             }
             (None, Some(TreeNode::StoredLeaf(old))) => unchanged(old),
-            (None, Some(TreeNode::SplicedLeaf(old, splice))) => NodeChange { old, splice },
+            (None, Some(TreeNode::SplicedLeaf(old, splice))) => NodeChange::new(old, splice),
             (None, Some(TreeNode::NewLeaf(bytes))) => {
-                NodeChange { old: EncodedNode::default(), splice: Splice { span: 0..0, bytes } }
+                NodeChange::new(EncodedNode::default(), Splice { span: 0..0, bytes })
             }
-            (None, Some(TreeNode::Branch(mut branch))) => {
-                let (children, span) = branch.decoded_part();
-                let mut bytes = Vec::with_capacity(16 * children.len());
-                for child in children {
-                    self.store(child, height - 1, false, &mut bytes)?;
-                }
-                NodeChange { old: branch.loaded, splice: Splice { span, bytes } }
-            }
+            (None, Some(TreeNode::Branch(branch))) => self.store_children(branch, height)?,
             (None, None) => unreachable!("a changed node is loaded"),
         };
         self.store_change(subtree, change, height, is_top, target)
+    }
+
+    /// Stores the decoded children of a branch, and returns its change.
+    fn store_children(&mut self, mut branch: Branch<'v>, height: u8) -> Result<NodeChange<'v>> {
+        let old = branch.loaded;
+        let (children, span) = branch.decoded_part();
+        let mut bytes = Vec::with_capacity(span.len() + 8 * children.len() + old.index_size());
+        let mut kept = None;
+
+        for child in children {
+            if let Some(Stored::Run(run)) = child.stored
+                && batch_limit(KEPT_RUN_SIZE_MIN, "kept-run") <= run.len()
+            {
+                let start = old.entries.element_offset(&run[0]).expect("a run is in its branch");
+                kept = Some(KeptRun { old_span: start..start + run.len(), new_start: bytes.len() });
+            }
+            self.store(child, height - 1, false, &mut bytes)?;
+        }
+        Ok(NodeChange { old, splice: Splice { span, bytes }, kept })
     }
 
     /// Like `store`, for a subtree whose node is given as a change.
@@ -284,11 +312,14 @@ impl<'v, 'a> Chunks<'v, 'a> {
         is_top: bool,
         target: &mut Vec<u8>,
     ) -> Result<bool> {
-        let NodeChange { old, splice } = &change;
+        let NodeChange { old, splice, kept } = &change;
         let entries_size = splice.size_after(old.entries);
         let mut index = NewIndex::empty();
-        if self.chunking.indexes && self.chunking.collections {
-            index.follow(*old, splice, height == 0);
+        if self.chunking.indexes && self.chunking.collections && NewIndex::may_have(entries_size) {
+            match kept {
+                Some(kept) => index.follow_around(*old, splice, kept),
+                None => index.follow(*old, splice, height == 0),
+            }
         }
         let size = index.as_bytes().len() + entries_size;
         let append_to = |target: &mut Vec<u8>| {
@@ -426,7 +457,7 @@ impl<'v, 'a> Chunks<'v, 'a> {
 
     /// Like `rewrite`, for a change to the node that is in the table.
     fn rewrite_part(&mut self, write: usize, change: NodeChange<'_>, index: &NewIndex) -> u64 {
-        let NodeChange { old, mut splice } = change;
+        let NodeChange { old, mut splice, .. } = change;
         let size = index.as_bytes().len() + splice.size_after(old.entries);
         if old.entries[splice.span.clone()] == splice.bytes {
             splice = Splice::default();
@@ -442,7 +473,7 @@ impl<'v, 'a> Chunks<'v, 'a> {
         if index.points() != old.points {
             part.old_head_size = old.index_size() as u16;
             part.new_head_size = index.as_bytes().len() as u16;
-            splice.bytes = [&splice.bytes, index.as_bytes()].concat();
+            splice.bytes.extend_from_slice(index.as_bytes());
         }
         self.writes[write].part = Some(part);
         self.rewrite(write, splice.bytes)

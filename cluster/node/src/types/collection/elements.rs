@@ -436,6 +436,11 @@ impl<'v, 'a> Collection<'v, 'a> {
         self.ordered.remove(&mut self.chunks, ranks)
     }
 
+    /// Tells that the command will change the collection more than once.
+    pub(crate) fn expect_several_changes(&self) {
+        self.chunks.end_direct_searches();
+    }
+
     /// The chunks are deleted in the background, so later elements need another id.
     pub(super) fn clear(&mut self) {
         (self.compact, self.ordered, self.members) = Default::default();

@@ -219,12 +219,16 @@ pub(super) fn edit<'k, const N: usize>(
             Edit::Remove if exists => false,
             Edit::Remove | Edit::Keep => continue,
         };
-        let Splice { span, bytes: new } =
-            splice.get_or_insert(Splice { span: start..start, bytes: Vec::new() });
+        // The capacity suffices if this is the only change, also for a copy of the index that may be appended.
+        let capacity = N + key.tail.len() + value.len() + 8 + INDEX_SIZE;
+        let capacity = if keys.len() == 1 { capacity } else { capacity.max(LEAF_SIZE_MAX / 4) };
+        let Splice { span, bytes: new } = splice.get_or_insert_with(|| Splice {
+            span: start..start,
+            bytes: Vec::with_capacity(capacity),
+        });
         new.extend_from_slice(&bytes[span.end..start]);
         span.end = bytes.len() - rest.len();
         if is_put {
-            new.reserve(N + key.tail.len() + value.len() + 8);
             put_number((N + key.tail.len()) as u64, new);
             new.extend_from_slice(&key.head);
             new.extend_from_slice(key.tail);

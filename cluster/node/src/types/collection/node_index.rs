@@ -9,6 +9,8 @@
 //!
 //! Numbers are little-endian. An entry starts with a varint in its shortest form, so none starts like an index.
 
+use std::ops::Range;
+
 use evenkeel_core::planted::PlantedBug;
 use evenkeel_core::probes::Probe;
 
@@ -43,6 +45,13 @@ pub(super) struct Point {
     pub(super) offset: usize,
     /// The number of items before the entry.
     pub(super) rank: usize,
+}
+
+/// Entries that a splice replaces with themselves.
+pub(super) struct KeptRun {
+    pub(super) old_span: Range<usize>,
+    /// Their offset in the bytes of the splice.
+    pub(super) new_start: usize,
 }
 
 /// An index that is being built.
@@ -110,25 +119,41 @@ impl NewIndex {
         NewIndex { bytes: [0; INDEX_SIZE_MAX], points_size: 0 }
     }
 
+    /// Returns `false` if a node with entries of this size is too small for an index.
+    #[inline]
+    pub(super) fn may_have(size: usize) -> bool {
+        stride(BRANCH_STRIDE) < size
+    }
+
     /// Becomes the index of a node after a change to its entries. It reads only the entries around the change, or all
     /// of them if the node has no index yet. A small or damaged node gets none.
     pub(super) fn follow(&mut self, old: EncodedNode<'_>, splice: &Splice, is_leaf: bool) {
         assert!(self.points_size == 0, "an index is built once");
-        let is_short = buggify_at(BuggifyPoint::KeyByKey, "node-index-stride");
-        let stride = |usual| if is_short { SHORT_STRIDE } else { usual };
-        let skip_item = |rest: &mut &[u8]| leaf::skip_item(rest).map(|()| 1);
 
         let result = if is_leaf {
-            self.add_points::<LEAF_POINT_SIZE>(old, splice, stride(LEAF_STRIDE), skip_item)
+            self.add_points::<LEAF_POINT_SIZE>(old, splice, stride(LEAF_STRIDE))
         } else {
-            let stride = stride(BRANCH_STRIDE);
-            self.add_points::<BRANCH_POINT_SIZE>(old, splice, stride, branch::skip_subtree)
+            self.add_points::<BRANCH_POINT_SIZE>(old, splice, stride(BRANCH_STRIDE))
         };
         if result.is_none() {
             self.points_size = 0;
         }
         self.bytes[..MARK.len()].copy_from_slice(&MARK);
         self.bytes[MARK.len()] = self.points_size as u8;
+    }
+
+    /// Like `follow`, for a change to a branch that leaves some entries in its middle as they are. Those are not read.
+    pub(super) fn follow_around(&mut self, old: EncodedNode<'_>, splice: &Splice, kept: &KeptRun) {
+        let (before, rest) = splice.bytes.split_at(kept.new_start);
+        let after = &rest[kept.old_span.len()..];
+        let later = Splice { span: kept.old_span.end..splice.span.end, bytes: after.to_vec() };
+        let earlier =
+            Splice { span: splice.span.start..kept.old_span.start, bytes: before.to_vec() };
+
+        let mut between = NewIndex::empty();
+        between.follow(old, &later, false);
+        let entries = later.apply(old.entries);
+        self.follow(EncodedNode { points: between.points(), entries: &entries }, &earlier, false);
     }
 
     pub(super) fn points(&self) -> &[u8] {
@@ -139,14 +164,12 @@ impl NewIndex {
         if self.points_size == 0 { &[] } else { &self.bytes[..HEAD_SIZE + self.points_size] }
     }
 
-    /// `skip` passes one entry, and returns its number of items.
     #[inline(always)]
     fn add_points<const SIZE: usize>(
         &mut self,
         old: EncodedNode<'_>,
         splice: &Splice,
         stride: usize,
-        skip: impl Fn(&mut &[u8]) -> Option<usize>,
     ) -> Option<()> {
         let Splice { span, bytes: added } = splice;
         let size = splice.size_after(old.entries);
@@ -185,7 +208,7 @@ impl NewIndex {
                         last = next;
                     }
                     let size_before = entries.len();
-                    next.rank += skip(&mut entries)?;
+                    next.rank += skip_entry::<SIZE>(&mut entries)?;
                     next.offset += size_before - entries.len();
                 }
             }
@@ -194,17 +217,21 @@ impl NewIndex {
             return Some(());
         }
 
-        let count = |mut entries: &[u8]| {
-            let mut count = 0;
-            while !entries.is_empty() {
-                count += skip(&mut entries)?;
-            }
-            Some(count)
-        };
-        let mut growth = count(added)?.wrapping_sub(count(&old.entries[span.clone()])?);
+        let removed_count = count_items::<SIZE>(&old.entries[span.clone()])?;
+        let mut growth = count_items::<SIZE>(added)?.wrapping_sub(removed_count);
         if PlantedBug::IndexKeepsRanks.is_planted() {
             growth = 0;
         }
+        if growth == 0
+            && added.len() == span.len()
+            && let Some(target) =
+                self.bytes[HEAD_SIZE + self.points_size..].get_mut(..moved.len() * SIZE)
+        {
+            target.copy_from_slice(moved.as_flattened());
+            self.points_size += target.len();
+            return Some(());
+        }
+
         for Point { offset, rank } in moved.iter().map(Point::decode) {
             self.push::<SIZE>(Point {
                 offset: move_offset(offset),
@@ -224,6 +251,29 @@ impl NewIndex {
             self.points_size += SIZE;
         }
     }
+}
+
+#[inline]
+fn stride(usual: usize) -> usize {
+    if buggify_at(BuggifyPoint::KeyByKey, "node-index-stride") { SHORT_STRIDE } else { usual }
+}
+
+/// Passes one entry of a node whose points have this size, and returns its number of items.
+#[inline(always)]
+fn skip_entry<const POINT_SIZE: usize>(entries: &mut &[u8]) -> Option<usize> {
+    match POINT_SIZE {
+        LEAF_POINT_SIZE => leaf::skip_item(entries).map(|()| 1),
+        _ => branch::skip_subtree(entries),
+    }
+}
+
+#[inline(always)]
+fn count_items<const POINT_SIZE: usize>(mut entries: &[u8]) -> Option<usize> {
+    let mut count = 0;
+    while !entries.is_empty() {
+        count += skip_entry::<POINT_SIZE>(&mut entries)?;
+    }
+    Some(count)
 }
 
 /// Returns a chunk's index, which may be empty, and its other bytes.

@@ -85,7 +85,11 @@ impl<'v> StoredTree<'v> {
         let mut first_rank = 0;
         for height in (1..self.height + 1).rev() {
             let branch = chunks.read_node(stored, height)?;
-            let found = branch::find_child(branch, |rank, it| is_reached(first_rank + rank, it));
+            let found = branch::find_child(
+                branch,
+                #[inline(always)]
+                |rank, it| is_reached(first_rank + rank, it),
+            );
             let (before, child) = found.ok_or_else(damaged)?;
             if child.len == 0 || len < before + child.len {
                 return Err(damaged());
@@ -129,22 +133,31 @@ impl Path<'_> {
 
 impl<'v> LeafChange<'v> {
     /// Stores the leaf, and the branches below the top whose entries change with it. Returns the change to the top
-    /// node, if there is one.
-    pub(super) fn store(&mut self, chunks: &mut Chunks<'v, '_>) -> Result<Option<NodeChange<'v>>> {
+    /// node, if there is one. The space after the end of `buffer` is used meanwhile.
+    pub(super) fn store(
+        &mut self,
+        chunks: &mut Chunks<'v, '_>,
+        buffer: &mut Vec<u8>,
+    ) -> Result<Option<NodeChange<'v>>> {
         let Path { steps, leaf } = &self.path;
-        let mut change = NodeChange { old: leaf.node, splice: std::mem::take(&mut self.splice) };
+        let mut change = NodeChange::new(leaf.node, std::mem::take(&mut self.splice));
         for (Step { branch, child }, height) in steps.iter().rev().zip(0..) {
             let len = child.len - leaf.len + self.len;
             let mut subtree = Subtree::stored(child.separator, len, child.stored);
             chunks.release(&mut subtree);
 
-            let mut entry = Vec::with_capacity(child.span.len() + 8);
-            chunks.store_change(&subtree, change, height, false, &mut entry)?;
-            if entry == branch.entries[child.span.clone()] {
+            let start = buffer.len();
+            chunks.store_change(&subtree, change, height, false, buffer)?;
+            if buffer[start..] == branch.entries[child.span.clone()] {
+                buffer.truncate(start);
                 return Ok(None);
             }
+
+            let mut entry = Vec::with_capacity(buffer.len() - start + branch.index_size());
+            entry.extend_from_slice(&buffer[start..]);
+            buffer.truncate(start);
             let splice = Splice { span: child.span.clone(), bytes: entry };
-            change = NodeChange { old: *branch, splice };
+            change = NodeChange::new(*branch, splice);
         }
         Ok(Some(change))
     }

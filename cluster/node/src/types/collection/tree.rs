@@ -47,7 +47,7 @@ impl<'v> Tree<'v> {
     ) -> Result<bool> {
         target.push(self.height);
         if let Some(pending) = &mut self.pending
-            && let Some(change) = pending.store(chunks)?
+            && let Some(change) = pending.store(chunks, target)?
         {
             chunks.release(&mut self.top);
             chunks.store_change(&self.top, change, self.height, true, target)?;

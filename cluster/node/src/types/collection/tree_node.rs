@@ -138,7 +138,10 @@ impl<'v> Subtree<'v> {
     }
 
     fn encode_head(&self, link: u64, target: &mut Vec<u8>) {
-        put_sized(&self.separator, target);
+        match &*self.separator {
+            [] => target.push(0),
+            separator => put_sized(separator, target),
+        }
         put_number(self.len as u64, target);
         put_number(link, target);
     }
