@@ -62,6 +62,11 @@ enum At {
 /// limits on round trips and flushes.
 type Case = (&'static str, At, usize, fn(usize) -> Vec<Command>, u64, u64);
 
+/// A task closes the last batch of this case. In production it runs before the leader's flush, but the simulator runs
+/// tasks in random order. So the case is repeated, and its lowest cost counts.
+const LONG_PIPELINE: &str = "100 SETs in one pipeline, sent to the leader";
+const LONG_PIPELINE_TRY_COUNT: usize = 12;
+
 /// A write is flushed on three disks and waits for two. A leader with a lease serves reads locally.
 /// A request to a non-leader takes one more round trip. A node's first write to a shard opens its
 /// client session, which is itself a write.
@@ -76,8 +81,7 @@ const CASES: &[Case] = &[
     ("the same shortly after, with stale reads allowed", At::Other, 1, |_| of_replica(), 0, 0),
     ("INCR, sent to the leader", At::Leader, 1, |_| vec![words(&["INCR", "n"])], 1, 3),
     ("MULTI, SET, GET, EXEC, sent to the leader", At::Leader, 1, |_| transaction(), 1, 3),
-    // A task closes the last batch. The simulator may run it after the leader has begun its flush.
-    ("100 SETs in one pipeline, sent to the leader", At::Leader, 1, |_| pipeline(100), 1, 4),
+    (LONG_PIPELINE, At::Leader, 1, |_| pipeline(100), 1, 3),
     ("30 concurrent SETs, sent to the leader", At::Leader, 30, one_each, 1, 6),
     // Each write has a task. The simulator runs tasks in random order, which can split either half in two.
     ("50 pairs of SET and EXPIRE, sent to another node", At::Other, 1, |_| with_ttls(50), 4, 12),
@@ -159,29 +163,41 @@ pub async fn idle(duration: Duration) {
 async fn measure_all(world: &Rc<World>) -> Result<Vec<Cost>, String> {
     simulated::sleep_true(Duration::from_secs(3)).await;
     let mut costs = Vec::new();
-    for &(operation, at, clients, commands, round_trips_max, flushes_max) in CASES {
-        simulated::sleep_true(PAUSE).await;
-        let leader = world.leader();
-        let node = if at == At::Leader { leader } else { (leader + 1) % world.hosts.len() };
-        let before = flushes(world);
-        let started = (0..clients).map(|client| Client::start(world, node, commands(client)));
-        let mut took = Duration::ZERO;
-        for client in started.collect::<Vec<_>>() {
-            took = took.max(client.answered(operation).await?);
+    for case in CASES {
+        let try_count = if case.0 == LONG_PIPELINE { LONG_PIPELINE_TRY_COUNT } else { 1 };
+        let mut tries = Vec::new();
+        for _ in 0..try_count {
+            tries.push(measure_one(world, case).await?);
         }
-        // Wait for the third disk, which the reply does not wait for.
-        simulated::sleep_true(LATENCY / 2).await;
-        let there_and_back = 2 * LATENCY.as_micros();
-        let round_trips = (took.as_micros() + there_and_back / 2) / there_and_back;
-        costs.push(Cost {
-            operation,
-            round_trips: round_trips as u64,
-            round_trips_max,
-            flushes: flushes(world) - before,
-            flushes_max,
-        });
+        costs.extend(tries.into_iter().min_by_key(|cost| cost.flushes));
     }
     Ok(costs)
+}
+
+async fn measure_one(world: &Rc<World>, case: &Case) -> Result<Cost, String> {
+    let &(operation, at, clients, commands, round_trips_max, flushes_max) = case;
+    simulated::sleep_true(PAUSE).await;
+    let leader = world.leader();
+    let node = if at == At::Leader { leader } else { (leader + 1) % world.hosts.len() };
+
+    let before = flushes(world);
+    let started = (0..clients).map(|client| Client::start(world, node, commands(client)));
+    let mut took = Duration::ZERO;
+    for client in started.collect::<Vec<_>>() {
+        took = took.max(client.answered(operation).await?);
+    }
+    // Wait for the third disk, which the reply does not wait for.
+    simulated::sleep_true(LATENCY / 2).await;
+
+    let there_and_back = 2 * LATENCY.as_micros();
+    let round_trips = (took.as_micros() + there_and_back / 2) / there_and_back;
+    Ok(Cost {
+        operation,
+        round_trips: round_trips as u64,
+        round_trips_max,
+        flushes: flushes(world) - before,
+        flushes_max,
+    })
 }
 
 /// A client that sends its commands once, over a link with negligible latency.

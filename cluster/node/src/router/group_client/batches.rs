@@ -80,6 +80,8 @@ struct OpenBatches {
     /// In the order of their first writes, unless one has been removed.
     all: Vec<Batch>,
     positions: HashMap<BatchId, usize, FixedState>,
+    /// The batches that became full in this round. The writes after them share their flush, so they do not stay open.
+    filled: Vec<BatchId>,
 }
 
 struct Batch {
@@ -286,6 +288,9 @@ impl GroupClient {
         }
         batch.responders.push(responder);
         let is_full = COUNT_MAX <= batch.responders.len() || SIZE_MAX <= batch.size;
+        if is_full && self.batches.has_task.get() && !open.filled.contains(&id) {
+            open.filled.push(id);
+        }
         drop(open);
 
         if is_full {
@@ -302,11 +307,13 @@ impl GroupClient {
         batches.has_task.set(false);
         let is_busy = batch_limit(BUSY_WRITE_COUNT, "busy-writes")
             <= batches.shared_count.get() + batches.sent_count.get();
+        let filled = std::mem::take(&mut batches.open.borrow_mut().filled);
         self.close_unless(|batch| {
             let group = batch.group();
             is_busy
                 && batch.id == batch_of_strings(group)
                 && batches.in_flight_count(group).get() != 0
+                && !filled.contains(&batch.id)
         });
 
         if !batches.open.borrow().all.is_empty() && !batches.has_timer.replace(true) {
