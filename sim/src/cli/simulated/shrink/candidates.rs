@@ -42,10 +42,10 @@ pub(super) fn sample_candidate(large: &Repro, random: &mut Random) -> Repro {
     }
     if random.coin() {
         let size = shrink_segments(&mut plan, &requests, random);
-        let large = |record: DecisionRecord| {
-            let step_count = record.steps.split(';').count();
-            record.with_values_of(size / step_count)
-        };
+        // The entry of a transaction also has its reply, with values that other requests have written.
+        let step_counts = requests.iter().map(|record| record.steps.split(';').count());
+        let value_size = size / step_counts.max().unwrap_or(1);
+        let large = |record: DecisionRecord| record.with_values_of(value_size);
         requests = requests.into_iter().map(large).collect();
     }
     widen_race_windows(&mut plan.knobs, random);
