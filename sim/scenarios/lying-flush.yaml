@@ -4,6 +4,8 @@ lasts: 10s
 clients: 5
 think: 5ms
 objects: [journal, register, counter, text]
+# All clients may be at the fenced node, and must give up on it well within the promise.
+knobs: { client_timeout: 500ms }
 promises: { silence_max: 2s }
 faults:
   - at: 2s..3s
