@@ -18,6 +18,8 @@ use crate::{Budget, Host, MEMORY_MAX, Source, Stop, convert, library, meter};
 const HOOK_INTERVAL: u32 = meter::STEPS_PER_CHECK as u32;
 /// The instructions between two checks should process no more bytes than this.
 const HOOK_BYTES_MAX: usize = 8 * 1024 * 1024;
+/// With more keys and arguments than this, the hook's interval follows the largest of them.
+const MANY_INPUTS_COUNT: usize = 256;
 
 /// A larger interpreter is discarded after use, with its garbage and its compiled scripts.
 const RETAINED_MEMORY_MAX: usize = 8 * 1024 * 1024;
@@ -185,6 +187,15 @@ impl Interpreter {
         let [keys, values] =
             inputs.map(|it| lua.create_sequence_from(it.iter().map(mlua::LuaString::wrap)));
         let arguments = (script, keys?, values?, seed);
+        if MANY_INPUTS_COUNT < inputs[0].len() + inputs[1].len() {
+            // The hook would take their sum for the size of one string.
+            let largest = inputs.into_iter().flatten().map(Bytes::len).max().unwrap_or(0);
+            set_hook(
+                lua,
+                (HOOK_BYTES_MAX / largest.max(1)).clamp(1, HOOK_INTERVAL as usize) as u32,
+            )?;
+        }
+
         let (value, is_resp3, error_line): (Value, bool, Option<u32>) =
             HOST.set(host, || with_memory_limit(lua, used_before, || self.enter.call(arguments)))?;
         Ok(match (convert::to_reply(value, is_resp3)?, error_line) {
