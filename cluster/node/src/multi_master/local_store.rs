@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use evenkeel_core::placement::catalog::KeyspaceId;
 use evenkeel_core::placement::slots;
+use evenkeel_core::planted::PlantedBug;
 use evenkeel_engine::limits::VALUE_SIZE_MAX;
 use evenkeel_engine::store::Value;
 use evenkeel_runtime as runtime;
@@ -41,6 +42,7 @@ pub(super) struct LocalStore {
     group: u32,
     /// See `count_ending_key`.
     ending_bytes: Cell<u64>,
+    has_abandoned_write: Cell<bool>,
 }
 
 pub(super) struct KeyChange {
@@ -64,11 +66,21 @@ impl LocalStore {
             client: Rc::clone(client),
             group: Shards::by_hash(keyspace, 1).groups().start,
             ending_bytes: Cell::default(),
+            has_abandoned_write: Cell::default(),
         }
     }
 
     pub(super) fn is_open(&self) -> bool {
         !self.context.is_stopping() && self.context.has_group(self.group)
+    }
+
+    /// Fails once the store was closed during a write, which may still take effect. The floor has the dot of that
+    /// write, so another replica would conclude from this one's keys or tree that it was replaced.
+    pub(super) fn check_no_write_abandoned(&self) -> Result<()> {
+        if self.has_abandoned_write.get() && !PlantedBug::AbandonedWriteInFloor.is_planted() {
+            return Err(ErrorKind::Stopping.error(""));
+        }
+        Ok(())
     }
 
     pub(super) async fn get(&self, key: &[u8]) -> Result<Option<Bytes>> {
@@ -164,6 +176,7 @@ impl LocalStore {
             if !is_in_doubt {
                 return Err(error);
             } else if !self.is_open() {
+                self.has_abandoned_write.set(true);
                 return Err(ErrorKind::Stopping.error(""));
             }
             runtime::sleep(RETRY_PAUSE).await;

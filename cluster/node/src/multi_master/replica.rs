@@ -281,6 +281,7 @@ impl Replica {
 
     /// Reads a key whose slot is locked, without its pages.
     async fn read(&self, slot: u16, key: &Bytes) -> Result<VersionSet> {
+        self.store.check_no_write_abandoned()?;
         let shard = self.shard_of(slot);
         let versions = match self.store.get(key).await {
             Ok(Some(bytes)) => VersionSet::decode(bytes, &shard.floor()),

@@ -261,6 +261,7 @@ async fn hashes(
     if !replica.has_tree.get() {
         return Err(ErrorKind::TryAgain.error("a replica is still reading its keys"));
     }
+    replica.store.check_no_write_abandoned()?;
     let (floor, numbers) = (shard.floor(), replica.hashes(slots, hashes.width as usize));
     Ok(Response { versions: encode_vector(&floor), numbers, ..Response::default() })
 }
