@@ -91,9 +91,11 @@ impl InSync {
         let items = |member| running(world, map, member)?.cached_items(id);
         let may_evict = world.is_healed.get()
             || entry.name != "shared" && entry.memory_bytes_max < AMPLE_BYTES_MIN;
-        let own = std::cell::LazyCell::new(|| items(primary.node).unwrap_or_default());
+        let own = std::cell::LazyCell::new(|| items(primary.node));
         // A replica that has restarted has no copy.
         for (replica, copy) in listed.into_iter().filter_map(|it| Some((it, items(it)?))) {
+            // Nor has a primary that is closing.
+            let Some(own) = &*own else { return Ok(()) };
             for (key, (_, expires_at_ms)) in own.iter().chain(&copy) {
                 let (one, other) = (own.get(key), copy.get(key));
                 let may_be_absent = may_evict || *expires_at_ms != 0;
