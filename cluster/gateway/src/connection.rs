@@ -260,8 +260,8 @@ impl<S: Service> Connection<S> {
             input.session.resolve_keyspace(&*self.shared.service);
             self.client.keyspace.set(input.session.listed_keyspace());
             let stop = self.start_all(&mut input);
-            if input.query.len() < buffered {
-                input_entry = None; // The large command has started.
+            if input.query.len() < buffered && !input.has_large_transaction() {
+                input_entry = None; // The large command or transaction has started.
             }
             match stop {
                 Stop::Ended => return,
@@ -303,7 +303,7 @@ impl<S: Service> Connection<S> {
                 }
                 Stop::NeedsInput => (),
             }
-            if !self.reserve_input(&mut input.query, read_size, &mut input_entry).await {
+            if !self.reserve_input(&mut input, read_size, &mut input_entry).await {
                 return;
             }
             let Some(next_size) = self.read_once(reader, &mut input, read_size).await else {
@@ -325,7 +325,7 @@ impl<S: Service> Connection<S> {
         }
 
         let spare_capacity = input.query.capacity() - input.query.len();
-        if RETAINED_BUFFER_SIZE <= input.query.len() {
+        if RETAINED_BUFFER_SIZE <= input.query.len() || input.has_large_transaction() {
             self.client.input_stalled_us.set(clock::monotonic_us().max(1));
         }
         let read = reader.read(&mut input.query).await;

@@ -4,7 +4,7 @@
 //!
 //! | share | holds | when it is used up |
 //! | --- | --- | --- |
-//! | input | query buffers, transactions, watched keys | one connection at a time completes its command |
+//! | input | query buffers, transactions, watched keys | one connection at a time completes its command or transaction |
 //! | replies | commands in flight, unsent replies | large commands wait in arrival order |
 //!
 //! Small commands never wait. While a connection waits, clients that hold memory of that share

@@ -14,8 +14,11 @@ use crate::shared::Shared;
 
 /// Interval at which a request that waits for memory checks again.
 const WAIT_INTERVAL: Duration = Duration::from_millis(2);
-/// How long a request waits for memory, in microseconds. Stalled clients are disconnected sooner.
-const WAIT_US_MAX: u64 = 1_500_000;
+/// How long a request waits for memory that no other request takes or frees, in microseconds. Stalled clients are
+/// disconnected sooner.
+const STANDSTILL_US_MAX: u64 = 1_500_000;
+/// How long it waits in all.
+const WAIT_US_MAX: u64 = 30_000_000;
 
 /// What a buffer holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -47,10 +50,19 @@ impl Reservation {
 
     /// Adds `size` bytes once they are free. A client that holds at most 16 KiB never waits.
     pub(crate) async fn grow(&mut self, size: usize) -> Result<()> {
-        let mut deadline_us = None;
+        let mut started_us = None;
+        let mut changed_us = 0;
+        let mut known_total = u64::MAX;
         while !self.fits(size) && !self.take_turn() {
             let now_us = clock::monotonic_us();
-            if *deadline_us.get_or_insert(now_us + WAIT_US_MAX) < now_us {
+            let total = self.shared_total();
+            if RETAINED_BUFFER_SIZE as u64 <= total.abs_diff(known_total) {
+                known_total = total;
+                changed_us = now_us;
+            }
+
+            let deadline_us = *started_us.get_or_insert(now_us) + WAIT_US_MAX;
+            if deadline_us.min(changed_us + STANDSTILL_US_MAX) < now_us {
                 return Err(Code::Unavailable.error(
                     "the buffers of all clients together are full (`limits.client_memory_max`): \
                      try again later",
@@ -86,7 +98,7 @@ impl Reservation {
     }
 
     /// Joins the input queue if no other typed request has, and returns whether this one is first.
-    /// The first may complete its input in the last quarter of the limit, as a RESP command does.
+    /// The first may complete its input beyond the shared part of the limit, as a RESP command does.
     /// Otherwise partly received requests could fill the limit and all wait for each other.
     fn take_turn(&mut self) -> bool {
         let queues = &self.shared.memory;
@@ -112,6 +124,14 @@ impl Reservation {
                     || unsent < limits.output_size_high
                         && (used == 0 || used + size <= limits.replies_total_max())
             }
+        }
+    }
+
+    /// Returns the bytes of all clients in the share that this reservation belongs to.
+    fn shared_total(&self) -> u64 {
+        match self.usage {
+            Use::Input => self.total().get(),
+            Use::Pending | Use::Output => self.shared.metrics.reply_bytes() as u64,
         }
     }
 

@@ -160,10 +160,9 @@ pub(crate) fn queue<S: Service>(
         },
         _ => Reach::NamedKeys,
     };
-    let all_size = transaction.size.max(ctx.shared.metrics.query_bytes.get() as usize) + size;
     if let Err(text) = allowed
         .and_then(|()| add_access(transaction, is_write, reach))
-        .and_then(|()| check_limits(transaction, size, all_size, limits))
+        .and_then(|()| check_limits(transaction, size, limits))
     {
         transaction.aborted = true;
         return Outcome::error(text);
@@ -179,12 +178,7 @@ pub(crate) fn queue<S: Service>(
     Outcome::Reply(Reply::QUEUED)
 }
 
-fn check_limits(
-    transaction: &Transaction,
-    size: usize,
-    all_size: usize,
-    limits: &Limits,
-) -> Result<(), String> {
+fn check_limits(transaction: &Transaction, size: usize, limits: &Limits) -> Result<(), String> {
     if limits.transaction_count_max <= transaction.commands.len() {
         let max = limits.transaction_count_max;
         Err(format!("ERR more than {max} commands in a transaction"))
@@ -192,7 +186,8 @@ fn check_limits(
         let max = limits.transaction_size_max;
         Err(format!("ERR a transaction is larger than {max} bytes"))
     } else {
-        check_total(transaction.size + size, all_size, limits)
+        // The connection has waited for the memory that other clients hold.
+        check_total(transaction.size + size, transaction.size + size, limits)
     }
 }
 

@@ -6,13 +6,21 @@ use evenkeel_node::command::REPLY_SIZE_MAX;
 use evenkeel_wire::arguments::Arguments;
 use evenkeel_wire::command::Command;
 
-use super::Connection;
+use super::{Connection, ReadState};
 use crate::commands::registry::Parsed;
 use crate::limits::{LARGE_READ_SIZE_MAX, Limits, RETAINED_BUFFER_SIZE};
 use crate::memory::QueueEntry;
 use crate::metrics::Counter;
 use crate::service::Service;
 use crate::session::Session;
+
+impl ReadState {
+    /// Returns whether the queued commands count against the limit for all clients together.
+    #[inline]
+    pub(super) fn has_large_transaction(&self) -> bool {
+        self.session.transaction.as_ref().is_some_and(|it| RETAINED_BUFFER_SIZE < it.size)
+    }
+}
 
 impl<S: Service> Connection<S> {
     /// Returns true if the pipeline and output limits allow another command to start.
@@ -62,30 +70,33 @@ impl<S: Service> Connection<S> {
         .await;
     }
 
-    /// Reserves buffer space for the next read. Replies with an error and returns false if that
-    /// would exceed the limit for all clients together. The parser enforces the per-client limit as
-    /// soon as a command's size is announced.
+    /// Reserves buffer space for the next read. Replies with an error and returns false if this
+    /// command alone would exceed the limit for all clients together. The parser enforces the
+    /// per-client limit as soon as a command's size is announced.
     ///
-    /// The last quarter of that limit is for the first connection in the input queue. Otherwise
-    /// partial commands could fill the limit, and none could complete. The caller keeps `entry`
-    /// until its command is complete.
+    /// Connections share three quarters of that limit. Beyond them, only the first in the input
+    /// queue goes on, and it may exceed the limit. Otherwise partial commands and transactions could
+    /// fill it, and none could complete. The caller keeps `entry` until it has neither.
     pub(super) async fn reserve_input<'a>(
         &'a self,
-        query: &mut BytesMut,
+        input: &mut ReadState,
         read_size: usize,
         entry: &mut Option<QueueEntry<'a>>,
     ) -> bool {
-        if read_size <= query.capacity() - query.len() {
+        let has_large_transaction = input.has_large_transaction();
+        let query = &mut input.query;
+        let has_space = read_size <= query.capacity() - query.len();
+        if has_space && !has_large_transaction {
             return true;
         }
+
         // Double the read size while a large command arrives, to keep the number of reads low.
         let spare = read_size.max(query.len().min(LARGE_READ_SIZE_MAX));
         let total_max = self.shared.limits().query_size_total_max;
-        let total = || self.shared.metrics.query_bytes.get() as usize;
-        let fits = || total() + spare <= total_max / 4 * 3;
-        if query.len() + spare <= RETAINED_BUFFER_SIZE || fits() {
+        let fits = || self.shared.metrics.query_bytes.get() as usize + spare <= total_max / 4 * 3;
+        if fits() || query.len() + spare <= RETAINED_BUFFER_SIZE && !has_large_transaction {
             *entry = None;
-        } else if query.len() < RETAINED_BUFFER_SIZE {
+        } else if query.len() < RETAINED_BUFFER_SIZE && !has_large_transaction {
             // Small commands do not wait. They use a buffer of the size that every client may have.
             if query.capacity() < RETAINED_BUFFER_SIZE {
                 let buffered =
@@ -94,21 +105,24 @@ impl<S: Service> Connection<S> {
                 self.count_query(query.capacity());
             }
             return true;
+        } else if total_max < query.len() {
+            self.close_with_error(&format!(
+                "OOM all clients' unfinished commands together exceed {total_max} bytes \
+                 (a quarter of `limits.client_memory_max`), try again later"
+            ));
+            return false;
         } else {
             let queued = entry.get_or_insert_with(|| self.shared.memory.input.join(&self.client));
             self.wait_until(|| queued.is_first() || fits()).await;
             if fits() {
                 *entry = None;
-            } else if total_max < total() + spare {
-                self.close_with_error(&format!(
-                    "OOM all clients' unfinished commands together exceed {total_max} bytes \
-                     (a quarter of `limits.client_memory_max`), try again later"
-                ));
-                return false;
             }
         }
-        query.reserve(spare);
-        self.count_query(query.capacity());
+
+        if !has_space {
+            query.reserve(spare);
+            self.count_query(query.capacity());
+        }
         true
     }
 

@@ -184,27 +184,20 @@ fn total_size_of_pipelines_is_bounded() {
 #[test]
 fn total_size_of_transactions_is_bounded() {
     with_gateway(Limits { query_size_total_max: 100_000, ..Limits::default() }, async |server| {
-        let (mut first, mut second) = (server.connect().await, server.connect().await);
         let set = format!("SET a {}", "x".repeat(15_000));
-        first.check("MULTI", "+OK|").await;
-        second.check("MULTI", "+OK|").await;
-        for _ in 0..5 {
-            first.check(&set, "+QUEUED|").await;
+        let mut clients = Vec::new();
+        for _ in 0..2 {
+            let mut client = server.connect().await;
+            client.check("MULTI", "+OK|").await;
+            for _ in 0..6 {
+                client.check(&set, "+QUEUED|").await;
+            }
+            clients.push(client);
         }
-        for _ in 0..3 {
-            // The first fits in the uncounted per-client allowance. The last exceeds the total.
-            second.send_command(&set).await;
-        }
-        second
-            .skip_past("OOM all clients' transactions and unfinished commands together exceed")
-            .await;
-        second.skip_past("later|").await;
-        first.check("DISCARD", "+OK|").await;
-        second.send_command("DISCARD").await;
-        second.skip_past("+OK|").await;
-        second.check("MULTI", "+OK|").await;
-        second.check(&set, "+QUEUED|").await;
-        second.check(&set, "+QUEUED|").await;
+
+        // The second could go on only after the first, which holds its turn and is silent.
+        assert_eq!(clients[0].read_to_end().await, 0);
+        clients[1].check(&set, "-OOM all clients' transactions and unfinished commands").await;
     });
 }
 

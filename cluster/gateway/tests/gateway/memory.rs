@@ -1,5 +1,6 @@
 //! Tests of the limit on the buffers of all clients together.
 
+use std::rc::Rc;
 use std::time::Duration;
 
 use evenkeel_gateway::limits::Limits;
@@ -72,25 +73,44 @@ fn clients_that_do_not_read_are_disconnected_when_another_needs_their_memory() {
     });
 }
 
-/// Together the commands are several times the limit for input.
-#[test]
-fn large_commands_that_arrive_together_all_complete() {
+/// Each of many clients sends these commands in pieces, and expects these replies.
+fn send_together(client_count: usize, commands: &[String], replies: &'static str) {
+    let bytes = Rc::new(Vec::from_iter(commands.iter().flat_map(|command| encode(command))));
     with_gateway(limits(16 * MIB), async |server| {
         let mut tasks = Vec::new();
-        for _ in 0..60 {
+        for _ in 0..client_count {
             let mut client = server.connect().await;
+            let bytes = Rc::clone(&bytes);
             tasks.push(spawn(async move {
-                for piece in encode(&format!("SET a {}", "v".repeat(200_000))).chunks(20_000) {
+                for piece in bytes.chunks(bytes.len() / 10) {
                     client.send(piece).await;
                     evenkeel_runtime::sleep(Duration::from_millis(1)).await;
                 }
-                client.expect_reply("+OK|").await;
+                client.expect_reply(replies).await;
             }));
         }
         for task in tasks {
-            task.await.expect("the command succeeded");
+            task.await.expect("the commands succeeded");
         }
     });
+}
+
+fn set_of(size: usize) -> String {
+    format!("SET a {}", "v".repeat(size))
+}
+
+/// Together the commands are several times the limit for input. The larger ones need most of it.
+#[test]
+fn large_commands_that_arrive_together_all_complete() {
+    send_together(60, &[set_of(200_000)], "+OK|");
+    send_together(8, &[set_of(3 * MIB)], "+OK|");
+}
+
+#[test]
+fn large_transactions_that_arrive_together_all_complete() {
+    let set = set_of(MIB);
+    let commands = ["MULTI", &set, &set, &set, "EXEC"].map(String::from);
+    send_together(8, &commands, "+OK|+QUEUED|+QUEUED|+QUEUED|*3|+OK|+OK|+OK|");
 }
 
 #[test]
