@@ -40,6 +40,8 @@ pub use self::pages::Append;
 pub use self::policy::Eviction;
 use self::policy::Policy;
 pub use self::prefetch::Hint;
+#[doc(hidden)]
+pub use self::relocation::Relocation;
 use self::segment_usage::SegmentUsage;
 pub use self::segment_usage::{Allowance, Live, Stale};
 pub use self::set::StoreSet;
@@ -75,6 +77,7 @@ mod ordered_index;
 mod pages;
 pub(crate) mod policy;
 mod prefetch;
+mod relocation;
 mod segment_usage;
 mod set;
 mod sharing;

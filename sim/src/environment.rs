@@ -29,6 +29,8 @@ pub(crate) mod preparation;
 #[doc(hidden)]
 pub mod probes;
 #[cfg(madsim)]
+pub(crate) mod process_memory;
+#[cfg(madsim)]
 pub(crate) mod readmission;
 #[cfg(not(madsim))]
 pub mod real;

@@ -217,6 +217,8 @@ planted_bugs! {
     AheadClockWins => "node/ahead-clock-wins",
     /// A tombstone is dropped before the other replicas have it.
     TombstonePurgedEarly => "node/tombstone-purged-early",
+    /// The memory pool keeps its size, whatever the process has.
+    ProcessMemoryIgnored => "node/process-memory-ignored",
     /// A stopping replica shares its floor after it has given up a write that may yet be stored.
     AbandonedWriteInFloor => "node/abandoned-write-in-floor",
     /// The counter of a shard's versions starts again after a restart.

@@ -193,6 +193,8 @@ probes! {
     RecentKeySpared => "eviction/recent-key-spared",
     /// A write waits until eviction has made room.
     WriteWaitsForEviction => "eviction/write-waits",
+    /// The stores must give up memory, because the rest of the process has more than its reserve.
+    PoolLowered => "storage/pool-lowered",
     /// A spilled key is reloaded because it is about to expire.
     ExpiringKeyReloaded => "storage/expiring-key-reloaded",
     /// A write spans several log entries.

@@ -11,7 +11,6 @@ use evenkeel_node::node::Node;
 use evenkeel_node::tables::{TableList, Tables as _};
 use evenkeel_runtime::Task;
 use evenkeel_runtime::io_threads::IoThreads;
-use evenkeel_runtime::net::TcpListener;
 
 use crate::clients::Client;
 use crate::commands::registry::Registry;
@@ -84,7 +83,7 @@ impl<S: Service> Gateway<S> {
         config: GatewayConfig,
         security: SecurityOptions,
     ) -> io::Result<Gateway<S>> {
-        let listener = TcpListener::bind(config.listen).await?;
+        let listener = listener::bind(config.listen).await?;
         let listen = listener.local_addr()?;
         let registry = Rc::new(Registry::new(service.node().is_some()));
         let specs = registry.rows().iter().map(|row| row.spec).collect();
@@ -192,7 +191,7 @@ impl Gateway<Node> {
         address: SocketAddr,
         options: HttpOptions,
     ) -> io::Result<SocketAddr> {
-        let listener = TcpListener::bind(address).await?;
+        let listener = listener::bind(address).await?;
         let (address, server) = (listener.local_addr()?, http::Server::new(&self.shared, options));
         let serve = move |client, stream| Rc::clone(&server).serve(client, stream);
         let task = listener::listen(Rc::clone(&self.shared), (Listener::Http, listener), serve);
@@ -207,7 +206,7 @@ impl Gateway<Node> {
     /// The address cannot be bound.
     #[doc(hidden)]
     pub async fn listen_redis(&self, address: SocketAddr) -> io::Result<SocketAddr> {
-        let listener = TcpListener::bind(address).await?;
+        let listener = listener::bind(address).await?;
         let (address, shared) = (listener.local_addr()?, Rc::clone(&self.shared));
         shared.redis_listen.set(Some(address));
         shared.service.announce_redis_port(address.port());
@@ -234,7 +233,7 @@ impl Gateway<Node> {
     /// # Errors
     /// The address cannot be bound.
     pub async fn listen_thrift(&self, address: SocketAddr) -> io::Result<SocketAddr> {
-        let listener = TcpListener::bind(address).await?;
+        let listener = listener::bind(address).await?;
         let (address, shared) = (listener.local_addr()?, Rc::clone(&self.shared));
         let serve = move |client, stream| thrift::serve(Rc::clone(&shared), client, stream);
         let task = listener::listen(Rc::clone(&self.shared), (Listener::Thrift, listener), serve);

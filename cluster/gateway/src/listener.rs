@@ -1,6 +1,7 @@
 //! Accepts connections, applies the firewall and the connection limit, and drains connections at
 //! shutdown.
 
+use std::io;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
@@ -9,7 +10,9 @@ use evenkeel_runtime::net::{TcpListener, TcpStream};
 use evenkeel_runtime::{Either, Task, clock, either, next_tick, sleep, spawn, timeout};
 
 use crate::clients::{Client, CloseReason};
-use crate::limits::{ACCEPT_PAUSE, CLIENT_CHECK_INTERVAL, LOGIN_TIME_MAX_US};
+use crate::limits::{
+    ACCEPT_PAUSE, CLIENT_CHECK_INTERVAL, KERNEL_UNSENT_SIZE_MAX, LOGIN_TIME_MAX_US,
+};
 use crate::protocol::Listener;
 use crate::service::Service;
 use crate::shared::Shared;
@@ -25,6 +28,15 @@ const TOO_MANY_HTTP_CLIENTS: &[u8] = b"HTTP/1.1 503 Service Unavailable\r\n\
 const REJECT_TIME_MAX: Duration = Duration::from_secs(1);
 /// Interval at which a shutdown checks whether all connections have closed.
 const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+/// Opens a port for clients.
+pub(crate) async fn bind(address: SocketAddr) -> io::Result<TcpListener> {
+    let listener = TcpListener::bind(address).await?;
+    if let Err(error) = listener.limit_unsent(KERNEL_UNSENT_SIZE_MAX) {
+        tracing::warn!(%address, %error, "cannot limit the unsent bytes in the kernel");
+    }
+    Ok(listener)
+}
 
 /// Spawns the accept loop, which runs until it is aborted. `serve` gets each admitted connection
 /// after its TLS handshake.

@@ -15,7 +15,7 @@
 //! most `SLACK_BYTES` more is allocated.
 
 use super::item::{self, Header};
-use super::{Tier, spill_table};
+use super::{Tier, relocation, spill_table};
 use crate::ValueType;
 use crate::bugs::{Bug, planted};
 use crate::index::ItemAddress;
@@ -171,6 +171,11 @@ impl Arena {
             offset += header.stored_size(segment.queue.has_values());
         }
         addresses
+    }
+
+    /// Moves a segment, which may be vacant, to a new allocation. Returns the work done.
+    pub(super) fn relocate(&mut self, number: usize) -> usize {
+        relocation::relocate(&mut self.segments[number].items)
     }
 
     /// Reduces the number of available segment numbers.

@@ -304,6 +304,26 @@ impl Store {
 }
 
 impl ChunkTables {
+    /// Visits the chunks from a table's id and a chunk's number on, until `visit` returns `false`. Returns where to
+    /// continue. `visit` must keep each chunk's content.
+    pub(super) fn visit_chunks(
+        &mut self,
+        (first_id, first_number): (u64, u64),
+        mut visit: impl FnMut(&mut Vec<u8>) -> bool,
+    ) -> Option<(u64, u64)> {
+        let mut continues = true;
+        for (&id, table) in self.all.range_mut(first_id..) {
+            let start = if id == first_id { first_number } else { 0 };
+            for number in table.numbers.range(start..) {
+                if !continues {
+                    return Some((id, *number));
+                }
+                continues = visit(table.chunks.get_mut(number).expect("a number has its chunk"));
+            }
+        }
+        None
+    }
+
     #[inline]
     pub(super) fn bytes(&self) -> u64 {
         self.bytes

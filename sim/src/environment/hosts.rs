@@ -25,6 +25,7 @@ use super::disk::DiskFaults;
 use super::disk::image::Tearing;
 use super::fault::script::FaultScript;
 use super::fault::{Fault, KillMode, LinkFaults, NodeIndex, node_name};
+use super::process_memory::SimulatedProcess;
 use super::{active_faults, injector, save_file};
 use crate::checkers::audit::tables;
 use crate::random::Random;
@@ -131,6 +132,9 @@ async fn process(index: NodeIndex) {
     options.without_rebalancer = !world.plan.knobs.has_workload(NamedWorkload::Rebalancer);
     options.memory_pool_bytes =
         world.plan.knobs.setting(Setting::MemoryPoolKib).map(|kib| kib << 10);
+    if let Some(process) = SimulatedProcess::of(&world.plan, index) {
+        options.process_memory = Some(Box::new(process));
+    }
     options.cache_disk = world.plan.knobs.cache_disk.then(|| cache::disk(&world, index));
     options.warm_restart = Some(save_file::options(&world, index));
     let node = match Node::start_with_options(config, disk, options).await {

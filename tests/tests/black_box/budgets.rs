@@ -60,7 +60,7 @@ fn work(port: u16, client: u64) {
 
 /// Returns the peak resident set size of a process in bytes, without the pages of its executable, whose
 /// size depends on the build.
-fn peak(process_id: u32) -> u64 {
+pub(crate) fn peak(process_id: u32) -> u64 {
     let status = fs::read_to_string(format!("/proc/{process_id}/status")).unwrap();
     let bytes = |name| {
         let line = status.lines().find_map(|line| line.strip_prefix(name)).unwrap();

@@ -130,6 +130,18 @@ fn peak_mib(node: &Process) -> usize {
     line.split_whitespace().nth(1).unwrap().parse::<usize>().unwrap() / 1024
 }
 
+/// Returns the bytes in the send queue of each socket of a local port.
+fn unsent_in_kernel(port: u16) -> impl Iterator<Item = usize> {
+    let table = std::fs::read_to_string("/proc/net/tcp").unwrap();
+    let local = format!("0100007F:{port:04X}");
+    let unsent = |line: &str| {
+        let fields = Vec::from_iter(line.split_whitespace());
+        let (queued, _) = fields[4].split_once(':').filter(|_| fields[1] == local)?;
+        usize::from_str_radix(queued, 16).ok()
+    };
+    Vec::from_iter(table.lines().filter_map(unsent)).into_iter()
+}
+
 /// 300 clients request 100 MiB each and read nothing. Even one reply per client exceeds the total.
 #[test]
 #[ignore = "ci"]
@@ -152,6 +164,8 @@ fn clients_that_do_not_read_cannot_exceed_the_client_memory_limit() {
         !String::from_utf8(info).unwrap().contains("output_buffer_limit_disconnections:0\r")
     });
     assert!(resp.ask("GET big") == Reply::Bulk(value), "a client that reads is served");
+    let unsent_kib = unsent_in_kernel(port).max().unwrap() >> 10;
+    assert!(unsent_kib <= 512, "a socket holds {unsent_kib} KiB");
     let grown = peak_mib(&node) - before;
     stop(node);
     assert!(grown < 2 * 64, "the node grew by {grown} MiB"); // The allocator retains freed memory.
@@ -210,4 +224,43 @@ fn keyspaces_share_the_memory_limit_by_demand() {
     );
     wait_for_pool();
     assert!(POOL_MIB * 7 / 8 <= used_mib("jobs"));
+}
+
+/// The small values that stay in use would keep the allocator's pages of their size.
+#[test]
+#[ignore = "ci"]
+fn a_cache_whose_values_grow_stays_within_the_limit_and_keeps_its_capacity() {
+    const LIMIT_MIB: usize = 256;
+    const POOL_MIB: usize = 128;
+    let temp = TempDir::new();
+    let settings =
+        [("EVENKEEL_NODE_MEMORY_MAX", "256 MiB"), ("EVENKEEL_KEYSPACES_CACHE_EVICTION", "s3-fifo")];
+    let (node, mut resp) = start(&temp, &settings);
+    assert_eq!(resp.ask("SELECT 1"), ok());
+
+    let mut reads = Vec::new();
+    for size in [12_000, 28_000, 60_000, 200_000, 900_000] {
+        let value = vec![b'v'; size];
+        for number in 0..(POOL_MIB << 20) / size {
+            let key = format!("{size}:{number}").into_bytes();
+            assert_eq!(resp.call(&[b"SET", &key, &value]).unwrap(), ok());
+            if size < 100_000 && number % (400_000 / size) == 0 {
+                reads.push(vec![b"STRLEN".to_vec(), key]);
+            }
+            if number % ((4 << 20) / size) == 0 {
+                assert!(
+                    !resp.pipeline(&reads).unwrap().contains(&Reply::Integer(0)),
+                    "a key in use left"
+                );
+            }
+        }
+    }
+
+    let peak_mib = crate::budgets::peak(node.id()) as usize >> 20;
+    assert!(peak_mib <= LIMIT_MIB, "{peak_mib} MiB");
+    let fields = words(resp.ask("EVENKEEL KEYSPACE SHOW cache"));
+    let (_, rest) = fields.split_once("memory_used_here ").unwrap();
+    let used_mib = rest.split(' ').next().unwrap().parse::<usize>().unwrap() >> 20;
+    assert!(POOL_MIB * 3 / 4 <= used_mib, "{used_mib} MiB");
+    stop(node);
 }

@@ -14,6 +14,7 @@ use crate::config::Sources;
 use crate::failure::{Exit, Failure};
 use crate::output::{print_notice, write_out};
 
+mod allocator;
 mod arguments;
 mod auth;
 mod certs;
@@ -38,6 +39,7 @@ mod listing;
 mod memory;
 mod memory_limit;
 mod output;
+mod process_memory;
 mod progress;
 mod repair;
 mod scrub;
@@ -46,11 +48,6 @@ mod shard_counts;
 mod snapshot;
 mod status;
 mod up;
-
-/// A replicated write makes dozens of small, short-lived allocations, which overflow the thread
-/// cache of libc's allocator. Only the binary sets an allocator; libraries and tests do not.
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 const SIM_HELP: &str = "\
 The simulator is a separate build and is not included in this binary.

@@ -22,7 +22,7 @@ use evenkeel_gateway::limits::Limits;
 use evenkeel_node::api::SHARED_NAME;
 use evenkeel_node::config::{
     CacheDisk, ClusterConfig, ClusterMode, HISTORY_MAX, Member, NodeConfig, PipelineOrdering,
-    RETAINED_MAX, StartOptions, WarmRestartOptions,
+    ProcessMemory, RETAINED_MAX, StartOptions, WarmRestartOptions,
 };
 use evenkeel_node::error::NodeError;
 use evenkeel_node::node::Node;
@@ -40,6 +40,7 @@ use self::tls::Certificates;
 use crate::arguments::ServeArguments;
 use crate::config::{ByteSize, Compression, Config, DiskIo, Mode, PipelineOrder, Sources};
 use crate::failure::{Exit, Failure};
+use crate::process_memory::ThisProcess;
 use crate::{descriptors, memory_limit};
 
 mod auth;
@@ -244,6 +245,16 @@ async fn start(
     ended
 }
 
+fn process_memory(config: &Config) -> Option<Box<dyn ProcessMemory>> {
+    match ThisProcess::open(Path::new("/"), config.memory_target_bytes()?) {
+        Ok(process) => Some(Box::new(process)),
+        Err(error) => {
+            warn!(%error, "cannot measure the process in /proc, so `node.memory_max` is only an estimate");
+            None
+        }
+    }
+}
+
 async fn start_node(
     config: &Config,
     encryption: Option<Encryption>,
@@ -260,6 +271,7 @@ async fn start_node(
     options.default_when_full = config.keyspaces.default.when_full.into();
     options.cache_policy = Some(config.keyspaces.cache.eviction.policy());
     options.memory_pool_bytes = config.memory_pool_bytes();
+    options.process_memory = process_memory(config);
     options.warm_restart = Some(WarmRestartOptions {
         file: Box::new(save_file),
         is_enabled: config.node.warm_restart,

@@ -51,13 +51,13 @@ const GATEWAY_MODULES: &str = "gateway connection thrift http grpc rest commands
 
 const CLI_MODULES: &str = "command_line up hot_keys key export repair import data scrub status cluster \
     serve keyspace snapshot auth inspect health descriptors memory shard_counts listing arguments \
-    config memory_limit connection certs key_file progress flag_values output failure input";
+    config process_memory allocator memory_limit connection certs key_file progress flag_values output failure input";
 
 /// The only directories that may know whether the build is simulated.
 const SIMULATION_DIRECTORIES: &[&str] = &["cluster/runtime", "sim", "tools/xtask"];
 
-/// The only file that may contain `unsafe`.
-const UNSAFE_FILES: &[&str] = &["engine/src/disk/uring.rs"];
+/// The only files that may contain `unsafe`.
+const UNSAFE_FILES: &[&str] = &["engine/src/disk/uring.rs", "tools/evenkeel/src/allocator.rs"];
 
 /// The most lines of code in one file. Comments and blank lines do not count.
 const CODE_LINES_MAX: usize = 600;
@@ -152,7 +152,7 @@ fn no_unit_test_of_the_simulator_needs_the_simulated_build() {
 }
 
 #[test]
-fn only_the_io_uring_backend_is_unsafe() {
+fn only_the_io_uring_backend_and_the_allocator_are_unsafe() {
     let mut violations = Vec::new();
     for (name, text) in files(".rs") {
         if !UNSAFE_FILES.contains(&name.as_str()) && name != "tools/xtask/tests/architecture.rs" {

@@ -105,6 +105,9 @@ pub struct StartOptions {
     pub default_ttls_ms: [u64; 2],
     /// The memory of all keyspaces together, in bytes. With it, a budget of 0 in `NodeConfig` means none.
     pub memory_pool_bytes: Option<u64>,
+    /// With it, the keyspaces get less than `memory_pool_bytes` while the process would exceed its limit.
+    #[doc(hidden)]
+    pub process_memory: Option<Box<dyn ProcessMemory>>,
     /// Replaces `NodeConfig::cache_eviction`, which cannot name a policy that spares keys.
     #[doc(hidden)]
     pub cache_policy: Option<EvictionPolicy>,
@@ -119,6 +122,21 @@ pub struct StartOptions {
     /// The node opens no socket. It does not start if its cluster has other members, or if its log is corrupt.
     #[doc(hidden)]
     pub is_alone: bool,
+}
+
+/// The memory of the process in which a node runs.
+#[doc(hidden)]
+pub trait ProcessMemory {
+    /// Returns the most bytes that the process should have. It is below the real limit by what can arrive between
+    /// two measurements.
+    fn target_bytes(&self) -> u64;
+
+    /// Returns the bytes that the kernel charges to the process and cannot reclaim. A simulated process derives them
+    /// from `stored_bytes`, which the node's stores have.
+    fn charged_bytes(&self, stored_bytes: u64) -> u64;
+
+    /// Returns the allocator's unused memory to the kernel.
+    fn release_unused(&self);
 }
 
 /// How a node keeps its in-memory keyspaces through a planned restart.

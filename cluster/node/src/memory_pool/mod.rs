@@ -2,11 +2,11 @@
 //!
 //! Each store has a *ceiling* in place of its budget: the pool without what the others cannot give up. So a
 //! store that was idle takes a burst or a large value at once, and a task then evicts from the
-//! stores that are used least.
+//! stores that are used least. `steering` lowers the pool while the rest of the process needs more than its reserve.
 //!
 //! **Invariant.** After `shrink_step`, the stores exceed the pool by at most its slack, unless none can evict.
 
-use std::cell::{Cell, RefCell, RefMut};
+use std::cell::{Cell, OnceCell, RefCell, RefMut};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
@@ -15,16 +15,24 @@ use evenkeel_engine::store::Store;
 use evenkeel_runtime as runtime;
 
 use self::division::{Claim, Division};
+use self::passes::Passes;
+use self::steering::Steering;
 use crate::cache::{LocalCache, MemoryKeyspaces};
+use crate::config::ProcessMemory;
 use crate::context::{NodeContext, StoreId};
 use crate::storage::Storage;
 
 mod division;
+mod passes;
+mod steering;
 
 /// Requests run between two steps of eviction while the excess is below one part in this many of the pool.
 const SLACK_PARTS: u64 = 64;
 /// The pause between two steps while a nearly full pool is written to. Clients can write a few MiB in it.
 const BUSY_PAUSE: Duration = Duration::from_millis(3);
+const RELOCATION_PAUSE: Duration = Duration::from_millis(1);
+/// A pass does at most this many steps without a pause, which take about 30 ms.
+const URGENT_STEP_COUNT_MAX: usize = 24;
 const IDLE_PAUSE: Duration = Duration::from_millis(50);
 /// The demands are halved whenever one part in this many of the pool has been evicted.
 const HALVING_PARTS: u64 = 4;
@@ -40,6 +48,7 @@ pub(crate) struct MemoryPool {
     old_accesses: RefCell<BTreeMap<Option<StoreId>, u64>>,
     /// The bytes evicted since the last halving. Time counts as if it evicted too.
     aged_bytes: Cell<u64>,
+    steering: OnceCell<Steering>,
 }
 
 /// A store of the pool.
@@ -60,7 +69,13 @@ impl MemoryPool {
             memory_keyspaces: Rc::clone(memory_keyspaces),
             old_accesses: RefCell::default(),
             aged_bytes: Cell::default(),
+            steering: OnceCell::new(),
         })
+    }
+
+    /// Makes the pool follow the memory of the process.
+    pub(crate) fn steer_by(&self, process: Box<dyn ProcessMemory>) {
+        assert!(self.steering.set(Steering::new(process)).is_ok(), "a node has one process");
     }
 
     /// Gives the durable stores equal parts, for loading before the periodic task runs.
@@ -100,7 +115,7 @@ impl MemoryPool {
     /// Does the work of `tick` and of the task, for a node that is loading keys and has no tasks yet.
     pub(crate) fn enforce(&self) {
         self.tick();
-        if let Some((members, division)) = self.survey() {
+        if let Some((members, division)) = self.measure() {
             self.shrink_step(members, division);
         }
     }
@@ -113,22 +128,57 @@ impl MemoryPool {
     }
 
     async fn run_eviction(self: Rc<Self>) {
-        let (mut last_bytes, mut busy_until_us) = (0, 0);
+        let mut last_bytes = 0;
+        let mut busy_until_us = 0;
+        let mut passes = Passes::default();
         while !self.context.is_closing()
-            && let Some((members, before)) = self.survey()
+            && let Some((members, before)) = self.measure()
         {
             let now_us = runtime::clock::monotonic_us();
             if last_bytes < before.used_bytes && before.is_nearly_full() {
                 busy_until_us = now_us + IDLE_PAUSE.as_micros() as u64;
             }
+
+            // The cause of a lower pool may be pages that hold only a few values.
+            if self.lowered_bytes().is_some() && before.is_nearly_full() {
+                passes.request(before.pool_bytes);
+            }
+            let before = self.relocate(&mut passes, &members, before);
+
+            let used_bytes = before.used_bytes;
             let after = self.shrink_step(members, before);
+            passes.count_evicted(used_bytes.saturating_sub(after.used_bytes));
             last_bytes = after.used_bytes;
-            if now_us < busy_until_us || after.victim().is_some() {
-                runtime::sleep(BUSY_PAUSE).await;
-            } else {
-                runtime::next_tick(IDLE_PAUSE).await;
+
+            let is_busy = now_us < busy_until_us || after.victim().is_some();
+            match self.steering.get().map_or(IDLE_PAUSE, |it| it.pause(IDLE_PAUSE)) {
+                _ if passes.is_running() => runtime::sleep(RELOCATION_PAUSE).await,
+                _ if is_busy => runtime::sleep(BUSY_PAUSE).await,
+                pause if pause < IDLE_PAUSE => runtime::sleep(pause.max(BUSY_PAUSE)).await,
+                _ => runtime::next_tick(IDLE_PAUSE).await,
             }
         }
+    }
+
+    /// Does a step of the running pass, and more while the process is above its target. Returns the new division.
+    fn relocate(
+        &self,
+        passes: &mut Passes,
+        members: &[Member],
+        mut division: Division,
+    ) -> Division {
+        for _ in 0..URGENT_STEP_COUNT_MAX {
+            passes.step(members.len(), |index, position| {
+                self.store(&members[index]).relocate_some(position)
+            });
+            if !passes.is_running()
+                || !self.steering.get().is_some_and(Steering::has_reached_target)
+            {
+                break;
+            }
+            division = self.steer(division);
+        }
+        division
     }
 
     /// Evicts a batch if the stores exceed the pool, and more while they exceed its slack.
@@ -151,15 +201,39 @@ impl MemoryPool {
         division
     }
 
-    /// Returns by how many bytes the stores exceed the pool, if one of them can still evict.
-    pub(crate) fn avoidable_excess(&self) -> Option<u64> {
+    /// Returns by how many bytes the stores exceed the pool or `bytes_max`, if one of them can still evict.
+    pub(crate) fn avoidable_excess(&self, bytes_max: u64) -> Option<u64> {
         let (_, division) = self.survey()?;
+        let division = Division::new(division.pool_bytes.min(bytes_max), division.claims);
         division.victim().map(|_| division.excess())
+    }
+
+    /// Returns the size of the pool while that is less than its setting.
+    fn lowered_bytes(&self) -> Option<u64> {
+        self.steering.get()?.allowed_bytes()
+    }
+
+    /// Like `survey`, with a new measurement of the process.
+    fn measure(&self) -> Option<(Vec<Member>, Division)> {
+        let (members, division) = self.survey()?;
+        Some((members, self.steer(division)))
+    }
+
+    /// Measures the process, and divides the resulting pool among the same claims.
+    fn steer(&self, division: Division) -> Division {
+        let Some((steering, pool_bytes)) =
+            self.steering.get().zip(self.context.settings().pool_bytes())
+        else {
+            return division;
+        };
+
+        steering.measure(division.used_bytes, pool_bytes);
+        Division::new(steering.allowed_bytes().unwrap_or(pool_bytes), division.claims)
     }
 
     /// Returns the stores, and their claims in the same order. Returns `None` if the node has no limit.
     fn survey(&self) -> Option<(Vec<Member>, Division)> {
-        let pool_bytes = self.context.settings().pool_bytes()?;
+        let pool_bytes = self.lowered_bytes().or(self.context.settings().pool_bytes())?;
         let mut members = Vec::from_iter(self.storage.stores().ids().map(Member::Durable));
         for (id, cache) in self.memory_keyspaces.all() {
             members.push(Member::InMemory(id.map(StoreId::from), cache));

@@ -139,6 +139,9 @@ impl Node {
             options.profile,
             options.memory_pool_bytes,
         );
+        if let Some(process) = options.process_memory {
+            node.memory_pool.steer_by(process);
+        }
         node.context.set_pipeline_ordering(options.pipeline_ordering);
         node.configure_built_in(options.default_ttls_ms, options.cache_policy);
         node.configure_default(options.default_policy, options.default_when_full);

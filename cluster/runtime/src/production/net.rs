@@ -58,6 +58,16 @@ impl TcpListener {
         Ok(TcpListener { listener: tokio::net::TcpListener::from_std(socket.into())? })
     }
 
+    /// Makes a write to an accepted connection wait while the kernel holds this many unsent bytes. Otherwise it
+    /// takes several MiB from a client that does not read.
+    ///
+    /// # Errors
+    /// Any error from the kernel. None is expected.
+    #[doc(hidden)]
+    pub fn limit_unsent(&self, size: u32) -> io::Result<()> {
+        SockRef::from(&self.listener).set_tcp_notsent_lowat(size)
+    }
+
     /// Waits for the next connection and returns it with the peer's address.
     ///
     /// # Errors

@@ -57,6 +57,15 @@ impl TcpListener {
         Ok(TcpListener { node: node.id, incarnation: node.incarnation.get(), address })
     }
 
+    /// Has no effect, because a simulated connection has a fixed window.
+    ///
+    /// # Errors
+    /// Never.
+    #[doc(hidden)]
+    pub fn limit_unsent(&self, _size: u32) -> io::Result<()> {
+        Ok(())
+    }
+
     /// Waits for the next connection and returns it with the peer's address.
     ///
     /// # Errors
