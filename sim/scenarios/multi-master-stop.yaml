@@ -1,4 +1,4 @@
-about: Multi-master replicas stop while their writes wait for a slow disk, and may find those writes after the restart.
+about: A multi-master replica stops while writes wait for its disk, and finds them after the restart.
 nodes: 3
 lasts: 12s
 clients: 1
