@@ -300,13 +300,30 @@ fn processes_with_argument(argument: &Path) -> Vec<u32> {
     let mut found = Vec::new();
     for entry in fs::read_dir("/proc").unwrap().flatten() {
         let Ok(process_id) = entry.file_name().to_string_lossy().parse() else { continue };
-        // The process may have exited, and a zombie has no command line.
-        let line = fs::read(entry.path().join("cmdline")).unwrap_or_default();
-        if line.split(|&byte| byte == 0).any(|part| part == argument) {
+        if command_line(&entry.path()).split(|&byte| byte == 0).any(|part| part == argument) {
             found.push(process_id);
         }
     }
     found
+}
+
+/// Returns the command line of the process with this directory in `/proc`, or nothing if it has exited.
+///
+/// An exiting process loses its command line before it closes its files. Until then its ports accept
+/// connections and its data directory is locked, so this waits for the end of an exiting node.
+fn command_line(process: &Path) -> Vec<u8> {
+    let is_node_with_files = || {
+        let status = fs::read_to_string(process.join("status")).unwrap_or_default();
+        let is_zombie = status.contains("\nState:\tZ") && status.contains("\nThreads:\t1\n");
+        status.starts_with("Name:\tevenkeel\n") && !is_zombie
+    };
+
+    let mut line = Vec::new();
+    wait_until("an exiting node has closed its files", || {
+        line = fs::read(process.join("cmdline")).unwrap_or_default();
+        !line.is_empty() || !is_node_with_files()
+    });
+    line
 }
 
 fn logs(dir: &Path) -> String {
