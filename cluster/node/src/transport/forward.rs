@@ -123,8 +123,8 @@ impl Forwarder {
                 return (ForwardResult::Lost, false);
             }
 
-            // The leader may be evaluating this request.
-            resend_us += self.peers.busy_us(leader) - busy_us;
+            // The leader may be evaluating this request. Its sum is gone if it has left the cluster.
+            resend_us += self.peers.busy_us(leader).saturating_sub(busy_us);
             if wake_us < resend_us {
                 continue;
             }
