@@ -56,6 +56,10 @@ use crate::paxos::timing::{Limits, Timing};
 use crate::raft::Terms;
 use crate::scramble::scramble;
 
+/// A leader without followers keeps one part in this many of the applied entries. That spares the first follower of
+/// a young group a snapshot.
+const RETAINED_PARTS_ALONE: u64 = 8;
+
 /// A consensus algorithm.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 #[non_exhaustive]
@@ -372,7 +376,7 @@ impl Replica {
             Input::Propose(proposals) => self.on_propose(now, proposals, effects),
             Input::Read(read) => self.on_read(now, read, effects),
             Input::Persisted(token) => self.on_persisted(now, token, effects),
-            Input::Applied(index) => self.log.applied(index, &self.limits),
+            Input::Applied(index) => self.on_applied(index),
             Input::SnapshotInstalled(mark) => self.on_snapshot_installed(now, mark, terms, effects),
             Input::Recalled { to, after, payloads } => {
                 self.on_log_fetched(to, after, payloads, terms, effects);
@@ -394,6 +398,14 @@ impl Replica {
         assert!(promised_before <= self.promised, "the promised ballot decreased");
         assert!(commit_before <= self.log.commit(), "the commit index decreased");
         assert!(self.log.commit() <= self.log.last(), "the commit index is past the last entry");
+    }
+
+    fn on_applied(&mut self, index: LogIndex) {
+        let mut limits = self.limits;
+        if matches!(&self.state, State::Leader(leadership) if leadership.peers.is_empty()) {
+            limits.retained_bytes_max /= RETAINED_PARTS_ALONE;
+        }
+        self.log.applied(index, &limits);
     }
 
     /// See `Consensus::entry`.

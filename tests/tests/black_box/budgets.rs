@@ -12,8 +12,8 @@ use crate::serve::{serve, wait_until_serving};
 const BUDGET: &str = "32 MiB";
 const BUDGETS_BYTES: u64 = 2 * (32 << 20);
 /// Allowed memory beyond the budgets under this load: the tail of each shard's replication log, network
-/// and disk buffers, and allocator fragmentation. The measured overhead is about 110 MiB.
-const OVERHEAD_BYTES: u64 = 144 << 20;
+/// and disk buffers, and allocator fragmentation. The measured overhead is about 90 MiB.
+const OVERHEAD_BYTES: u64 = 105 << 20;
 
 const CLIENT_COUNT: u64 = 8;
 const PIPELINE_COUNT: u64 = 300;

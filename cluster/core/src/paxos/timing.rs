@@ -108,7 +108,7 @@ pub struct Limits {
     /// Maximum number of applied entries kept in memory for lagging followers. Older entries
     /// require a log fetch or a snapshot.
     pub retained_count_max: u64,
-    /// Maximum total size of those entries, in bytes.
+    /// Maximum total size of those entries, in bytes. A leader without followers keeps less.
     pub retained_bytes_max: u64,
     /// Maximum number of reads waiting for confirmation.
     pub reads_waiting_max: u64,
