@@ -195,6 +195,8 @@ probes! {
     WriteWaitsForEviction => "eviction/write-waits",
     /// The stores must give up memory, because the rest of the process has more than its reserve.
     PoolLowered => "storage/pool-lowered",
+    /// A request is stopped until the pool has made room for it.
+    RoomMadeForRequest => "storage/room-made-for-request",
     /// A spilled key is reloaded because it is about to expire.
     ExpiringKeyReloaded => "storage/expiring-key-reloaded",
     /// A write spans several log entries.

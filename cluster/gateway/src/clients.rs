@@ -47,6 +47,8 @@ pub(crate) struct Client {
     pub(crate) stalled_us: Cell<u64>,
     /// Time since which the rest of a large command has been awaited, or 0.
     pub(crate) input_stalled_us: Cell<u64>,
+    /// The same for a command of any size.
+    pub(crate) partial_input_us: Cell<u64>,
     /// No further commands are read.
     pub(crate) has_input_ended: Cell<bool>,
     pub(crate) name: RefCell<String>,
@@ -113,6 +115,7 @@ impl Client {
             active_us: Cell::new(now_us),
             stalled_us: Cell::new(0),
             input_stalled_us: Cell::new(0),
+            partial_input_us: Cell::new(0),
             has_input_ended: Cell::new(false),
             name: RefCell::default(),
             library_name: RefCell::default(),

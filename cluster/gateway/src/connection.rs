@@ -91,6 +91,7 @@ struct Connection<S> {
     counted_query: Contribution,
     counted_queued: Contribution,
     counted_payload: Contribution,
+    counted_large: Contribution,
 }
 
 /// The state owned by the read half.
@@ -155,6 +156,7 @@ pub(crate) async fn serve<S: Service>(
         counted_query: Contribution::default(),
         counted_queued: Contribution::default(),
         counted_payload: Contribution::default(),
+        counted_large: Contribution::default(),
     };
     let all_sent = {
         let mut read_half = pin!(connection.read_loop(&mut reader));
@@ -220,7 +222,9 @@ impl<S: Service> Connection<S> {
                 return Poll::Ready(false);
             }
             let unsent = self.count_output();
-            if self.shared.settings.borrow().limits.output_size_max < unsent {
+            if self.shared.settings.borrow().limits.output_size_max < unsent
+                || RETAINED_BUFFER_SIZE < unsent && self.must_free_output()
+            {
                 self.record_output_overflow(unsent);
                 return Poll::Ready(false);
             }
@@ -328,8 +332,12 @@ impl<S: Service> Connection<S> {
         if RETAINED_BUFFER_SIZE <= input.query.len() || input.has_large_transaction() {
             self.client.input_stalled_us.set(clock::monotonic_us().max(1));
         }
+        if !input.query.is_empty() {
+            self.client.partial_input_us.set(self.client.active_us.get().max(1));
+        }
         let read = reader.read(&mut input.query).await;
         self.client.input_stalled_us.set(0);
+        self.client.partial_input_us.set(0);
         let Ok(count @ 1..) = read else { return None };
         self.count_input(count);
 
@@ -340,7 +348,7 @@ impl<S: Service> Connection<S> {
         if !input.had_long_batch {
             self.join_prefetch_batch(input).await;
         }
-        Some(READ_SIZE_MAX.min(read_size))
+        Some(READ_SIZE_MAX.min(read_size).min(self.shared.memory.kept_buffer_size()))
     }
 
     fn first_read_state(&self) -> ReadState {
@@ -522,7 +530,7 @@ impl<S: Service> Connection<S> {
                 return;
             }
             *query = BytesMut::from(&query[..]);
-        } else if is_large || RETAINED_BUFFER_SIZE < query.capacity() {
+        } else if is_large || self.shared.memory.kept_buffer_size() < query.capacity() {
             *query = BytesMut::new();
         } else {
             query.clear();
@@ -559,7 +567,7 @@ impl<S: Service> Connection<S> {
             self.sending_buffer_size.set(0);
             self.shared.metrics.network_out_bytes.add(bytes.len() as u64);
             self.client.out_bytes.set(self.client.out_bytes.get() + bytes.len() as u64);
-            if RETAINED_BUFFER_SIZE < bytes.capacity() {
+            if self.shared.memory.kept_buffer_size() < bytes.capacity() {
                 bytes = BytesMut::new();
             } else {
                 bytes.clear();
@@ -632,6 +640,7 @@ impl<S: Service> Connection<S> {
         self.counted_output.update(allocated, &self.shared.metrics.output_bytes);
         self.client.output_allocated_bytes.set(allocated);
         self.client.output_bytes.set(unsent);
+        self.release_large_requests(replies.pending_size() + self.counted_payload.get() as usize);
         unsent
     }
 
@@ -663,6 +672,7 @@ impl<S> Drop for Connection<S> {
         let metrics = &self.shared.metrics;
         self.counted_output.update(0, &metrics.output_bytes);
         self.release_input();
+        self.counted_large.update(0, &self.shared.memory.large_request_bytes);
         let replies = self.replies.borrow();
         metrics.commands_pending.subtract(replies.pending_count() as u64);
         metrics.pending_bytes.subtract(replies.pending_size() as u64);

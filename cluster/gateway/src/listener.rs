@@ -47,6 +47,10 @@ pub(crate) fn listen<S: Service, F: Future<Output = ()> + 'static>(
 ) -> Task<()> {
     spawn(async move {
         loop {
+            // New clients wait in the kernel, but not for long: one of them may be the operator.
+            if shared.is_memory_exhausted() {
+                sleep(ACCEPT_PAUSE).await;
+            }
             match listener.accept().await {
                 Ok((stream, address)) => {
                     if let Some((guard, stream)) = admit(&shared, kind, stream, address).await {
@@ -115,6 +119,7 @@ async fn admit<S: Service>(
         identity,
         ..Client::new(id, address, local_address, clock::monotonic_us())
     });
+    shared.memory.count_connections(shared.clients.len(), &shared.limits());
     shared.metrics.connections_accepted.add(1);
     shared.metrics.connections_open.add(1);
     Some((ConnectionGuard { shared: Rc::clone(shared), client }, stream))

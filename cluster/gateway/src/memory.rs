@@ -18,15 +18,22 @@ use std::rc::Rc;
 
 use crate::clients::{Client, Clients, CloseReason};
 use crate::limits::{
-    EXCESS_STALL_CHECKS_MAX, Limits, PRESSURE_STALL_CHECKS_MAX, RETAINED_BUFFER_SIZE,
+    EXCESS_STALL_CHECKS_MAX, Limits, PRESSURE_STALL_CHECKS_MAX, READ_SIZE_MIN, RETAINED_BUFFER_SIZE,
 };
-use crate::metrics::Metrics;
+use crate::metrics::{Counter, Metrics};
+
+/// A connection has this many buffers: for input, and for the replies that are encoded, waiting and being sent.
+const BUFFER_COUNT: usize = 4;
 
 /// The connections that wait for memory.
 #[derive(Debug, Default, evenkeel_derive::Tables)]
 pub(crate) struct MemoryQueues {
     pub(crate) input: WaitQueue,
     pub(crate) replies: WaitQueue,
+    /// The size of the large requests in flight.
+    pub(crate) large_request_bytes: Counter,
+    /// Whether there are so many connections that each may keep only small buffers.
+    is_crowded: Cell<bool>,
     /// The times of the latest calls of `evict`, newest first. Stalls are measured in these calls,
     /// so that a pause of the node itself does not count against its clients.
     checked_us: RefCell<VecDeque<u64>>,
@@ -53,6 +60,37 @@ impl MemoryQueues {
     pub(crate) fn record_shortage(&self, of_input: bool) {
         let (input, replies) = self.shortage.get();
         self.shortage.set((input || of_input, replies || !of_input));
+    }
+
+    /// Returns the size up to which a connection keeps an empty buffer.
+    #[inline]
+    pub(crate) fn kept_buffer_size(&self) -> usize {
+        if self.is_crowded.get() { READ_SIZE_MIN } else { RETAINED_BUFFER_SIZE }
+    }
+
+    /// Adapts `kept_buffer_size`, so that the idle buffers of all connections stay within half of the limit.
+    pub(crate) fn count_connections(&self, count: usize, limits: &Limits) {
+        self.is_crowded.set(limits.total_max() / 2 < count * BUFFER_COUNT * RETAINED_BUFFER_SIZE);
+    }
+
+    /// Disconnects the clients that have stopped within a command or a reply, however little they hold. It is the
+    /// last resort of a process that is about to exceed its memory limit.
+    pub(crate) fn evict_all_stalled(&self, clients: &Clients, metrics: &Metrics) {
+        let Some(&then_us) = self.checked_us.borrow().get(EXCESS_STALL_CHECKS_MAX) else { return };
+        let mut count = 0;
+        clients.for_each(|client| {
+            let is_not_reading = (1..then_us).contains(&client.stalled_us.get());
+            let is_not_sending = (1..then_us).contains(&client.partial_input_us.get());
+            if (is_not_reading || is_not_sending) && client.close_reason().is_none() {
+                metrics.connections_output_closed.add(is_not_reading.into());
+                client.close(CloseReason::Killed);
+                count += 1;
+            }
+        });
+
+        if count != 0 {
+            tracing::warn!(count, "disconnected stalled clients to stay within `node.memory_max`");
+        }
     }
 
     /// Disconnects the clients that hold memory which others need, and are not making progress.

@@ -297,6 +297,14 @@ impl<S: Service> Shared<S> {
                 client.close(CloseReason::Killed);
             }
         });
+        self.memory.count_connections(self.clients.len(), &limits);
         self.memory.evict(&self.clients, &self.metrics, &limits, now_us);
+        if self.is_memory_exhausted() {
+            self.memory.evict_all_stalled(&self.clients, &self.metrics);
+        }
+    }
+
+    pub(crate) fn is_memory_exhausted(&self) -> bool {
+        self.service.node().is_some_and(|node| node.is_memory_exhausted())
     }
 }

@@ -26,6 +26,7 @@ use crate::config::{NodeConfig, PipelineOrdering};
 use crate::diagnostics::counters::LeaseCounters;
 use crate::diagnostics::observe;
 use crate::long_work::LongWork;
+use crate::work_memory::WorkMemory;
 
 mod deadline;
 mod features;
@@ -93,6 +94,10 @@ impl NodeContext {
 
     pub(crate) fn timeouts(&self) -> &Timeouts {
         &self.timeouts
+    }
+
+    pub(crate) fn work_memory(&self) -> &Rc<WorkMemory> {
+        self.long_work.memory()
     }
 
     pub(crate) fn long_work(&self) -> &Rc<LongWork> {

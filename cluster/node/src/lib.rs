@@ -33,6 +33,7 @@
 //! | `evaluation` | the view, the read set and the writes of one command |
 //! | `encoding` | entry formats |
 //! | `long_work` | makes long requests take turns |
+//! | `work_memory` | gives large work its memory |
 //! | `protocol_events`, `diagnostics` | counters and the simulator's hooks |
 //!
 //! Everything runs on one thread. A `RefCell` is never borrowed across an `await`, and a group is
@@ -77,6 +78,7 @@ mod task;
 mod transport;
 mod types;
 mod warm_restart;
+mod work_memory;
 
 pub use self::compat::root::*;
 #[doc(hidden)]

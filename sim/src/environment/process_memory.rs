@@ -48,6 +48,11 @@ impl ProcessMemory for SimulatedProcess {
         2 * self.pool_bytes
     }
 
+    /// The pool is far smaller than the requests, whose memory is not simulated. A buggify point makes them wait.
+    fn ceiling_bytes(&self) -> u64 {
+        self.target_bytes() + (1 << 30)
+    }
+
     fn charged_bytes(&self, stored_bytes: u64) -> u64 {
         self.peak_bytes.update(|bytes| bytes.max(stored_bytes));
         self.peak_bytes.get() + self.target_bytes() - self.room_bytes()

@@ -17,27 +17,45 @@ use crate::{allocator, memory_limit};
 /// The kernel takes much longer for the statistics of a cgroup than for those of a process.
 const SOCKETS_INTERVAL_US: u64 = 20_000;
 
+/// The process is kept below its limit by this size plus a 32nd of the limit, and by at most a quarter. That is for
+/// what arrives between two measurements, and for the kernel's own tables.
+const MARGIN_BASE_BYTES: u64 = 64 << 20;
+
+/// Short-lived copies of large values can leave this much unused memory in the allocator between two measurements.
+/// Nearer to its target, the process keeps none, and pays for that with page faults.
+const TIGHT_BYTES: u64 = 96 << 20;
+/// It keeps unused memory again from this distance on.
+const LOOSE_BYTES: u64 = 128 << 20;
+
 pub(crate) struct ThisProcess {
-    target_bytes: u64,
+    limit_bytes: u64,
     statm: File,
     /// The statistics of the cgroup, if its sockets count towards a limit.
     cgroup_statistics: Option<PathBuf>,
     socket_bytes: Cell<u64>,
     next_sockets_us: Cell<u64>,
-    has_huge_pages: Cell<bool>,
+    /// Whether the process is near its target.
+    is_tight: Cell<bool>,
+    had_no_huge_pages: bool,
 }
 
 impl ThisProcess {
     /// Reads `proc` and `sys` under `root`.
-    pub(crate) fn open(root: &Path, target_bytes: u64) -> io::Result<ThisProcess> {
+    pub(crate) fn open(root: &Path, limit_bytes: u64) -> io::Result<ThisProcess> {
         Ok(ThisProcess {
-            target_bytes,
+            limit_bytes,
             statm: File::open(root.join("proc/self/statm"))?,
             cgroup_statistics: memory_limit::charged_sockets_file(root),
             socket_bytes: Cell::default(),
             next_sockets_us: Cell::default(),
-            has_huge_pages: Cell::new(true),
+            is_tight: Cell::new(false),
+            had_no_huge_pages: rustix::thread::transparent_huge_pages_are_disabled()
+                .unwrap_or(false),
         })
+    }
+
+    fn margin_bytes(&self) -> u64 {
+        (MARGIN_BASE_BYTES + self.limit_bytes / 32).min(self.limit_bytes / 4)
     }
 
     fn anonymous_bytes(&self) -> Option<u64> {
@@ -65,7 +83,11 @@ impl ThisProcess {
 
 impl ProcessMemory for ThisProcess {
     fn target_bytes(&self) -> u64 {
-        self.target_bytes
+        self.limit_bytes - self.margin_bytes()
+    }
+
+    fn ceiling_bytes(&self) -> u64 {
+        self.target_bytes() + self.margin_bytes() / 4
     }
 
     fn charged_bytes(&self, stored_bytes: u64) -> u64 {
@@ -74,13 +96,20 @@ impl ProcessMemory for ThisProcess {
 
     fn release_unused(&self) {
         allocator::release_unused();
+    }
+
+    fn adapt_to(&self, spare_bytes: u64) {
+        let is_tight = spare_bytes < if self.is_tight.get() { LOOSE_BYTES } else { TIGHT_BYTES };
+        if self.is_tight.replace(is_tight) == is_tight {
+            return;
+        }
 
         // The kernel fills a huge page at its first use, so it would charge for memory that was just released.
-        if self.has_huge_pages.get() && self.target_bytes < self.charged_bytes(0) {
-            self.has_huge_pages.set(false);
-            if let Err(error) = rustix::thread::disable_transparent_huge_pages(true) {
-                tracing::warn!(%error, "cannot turn transparent huge pages off");
-            }
+        if let Err(error) =
+            rustix::thread::disable_transparent_huge_pages(is_tight || self.had_no_huge_pages)
+        {
+            tracing::warn!(%error, "cannot switch transparent huge pages");
         }
+        allocator::set_prompt_release(is_tight);
     }
 }

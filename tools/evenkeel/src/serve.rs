@@ -246,7 +246,7 @@ async fn start(
 }
 
 fn process_memory(config: &Config) -> Option<Box<dyn ProcessMemory>> {
-    match ThisProcess::open(Path::new("/"), config.memory_target_bytes()?) {
+    match ThisProcess::open(Path::new("/"), config.node.memory_max?.0) {
         Ok(process) => Some(Box::new(process)),
         Err(error) => {
             warn!(%error, "cannot measure the process in /proc, so `node.memory_max` is only an estimate");

@@ -14,6 +14,11 @@ use crate::metrics::Counter;
 use crate::service::Service;
 use crate::session::Session;
 
+/// Smaller requests do not wait for the memory of their copies.
+const COPIED_SIZE_MIN: usize = 64 * 1024;
+/// A large write is copied into its request, a log entry, the log's buffer and the messages to the other replicas.
+const COPY_COUNT: u64 = 4;
+
 impl ReadState {
     /// Returns whether the queued commands count against the limit for all clients together.
     #[inline]
@@ -54,7 +59,10 @@ impl<S: Service> Connection<S> {
     ) -> Option<usize> {
         let may_take =
             |size| self.shared.memory.replies.is_empty() && self.has_reply_memory(size, limits);
-        if may_take(size + REPLY_SIZE_MAX) {
+        let copied_size = size + session.transaction.as_ref().map_or(0, |it| it.size);
+        if COPIED_SIZE_MIN <= copied_size {
+            return self.memory_of_large_request(session, arguments, size, limits);
+        } else if may_take(size + REPLY_SIZE_MAX) {
             return None;
         }
         let needed = self.estimate(session, arguments, size);
@@ -65,9 +73,64 @@ impl<S: Service> Connection<S> {
     pub(super) async fn wait_for_reply_memory(&self, needed: usize) {
         let entry = self.shared.memory.replies.join(&self.client);
         self.wait_until(|| {
-            entry.is_first() && self.has_reply_memory(needed, &self.shared.limits())
+            entry.is_first()
+                && self.has_reply_memory(needed, &self.shared.limits())
+                && self.has_room_for_copies(needed)
         })
         .await;
+        self.count_large_request(needed);
+    }
+
+    /// Returns whether the client is not reading replies that were larger than estimated, while the process has no
+    /// memory for them. The periodic check would come too late, because they arrive as fast as peers can send.
+    #[cold]
+    pub(super) fn must_free_output(&self) -> bool {
+        let own_bytes = self.counted_output.get();
+        let others_bytes = self.shared.metrics.output_bytes.get() - own_bytes;
+        self.client.stalled_us.get() != 0
+            && self.shared.limits().replies_total_max() < others_bytes as usize
+            && self.shared.service.node().is_some_and(|node| !node.has_memory_for(own_bytes))
+    }
+
+    /// Stops counting the large requests that have been answered.
+    #[inline]
+    pub(super) fn release_large_requests(&self, pending_size: usize) {
+        let size = self.counted_large.get() as usize;
+        if pending_size < size {
+            self.counted_large.update(pending_size, &self.shared.memory.large_request_bytes);
+        }
+    }
+
+    /// Like `memory_to_wait_for`, for a request whose copies within the node matter.
+    #[cold]
+    fn memory_of_large_request(
+        &self,
+        session: &Session,
+        arguments: &Arguments<'_>,
+        size: usize,
+        limits: &Limits,
+    ) -> Option<usize> {
+        let needed = self.estimate(session, arguments, size);
+        let may_start = self.shared.memory.replies.is_empty()
+            && self.has_reply_memory(needed, limits)
+            && self.has_room_for_copies(needed);
+        if RETAINED_BUFFER_SIZE < needed && !may_start {
+            return Some(needed);
+        }
+        self.count_large_request(needed);
+        None
+    }
+
+    /// Returns whether the process can hold the copies of the large requests in flight and of one more.
+    fn has_room_for_copies(&self, size: usize) -> bool {
+        let in_flight = self.shared.memory.large_request_bytes.get();
+        let free = self.shared.service.node().map_or(u64::MAX, |node| node.free_memory_bytes());
+        in_flight == 0 || COPY_COUNT * (in_flight + size as u64) <= free
+    }
+
+    fn count_large_request(&self, size: usize) {
+        let total = self.counted_large.get() as usize + size;
+        self.counted_large.update(total, &self.shared.memory.large_request_bytes);
     }
 
     /// Reserves buffer space for the next read. Replies with an error and returns false if this

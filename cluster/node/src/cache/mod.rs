@@ -455,7 +455,7 @@ impl LocalCache {
             return not_in_memory();
         };
         let is_skipped = done.writes.is_empty() && PlantedBug::NoOpKeepsLease.is_planted();
-        if self.has_leases() && command.is_write() && long_work::allows(0) && !is_skipped {
+        if self.has_leases() && command.is_write() && !long_work::is_stopped() && !is_skipped {
             self.end_leases(
                 command.key_permissions().filter(|it| it.1.may_change()).map(|it| it.0),
             );

@@ -123,7 +123,11 @@ impl Transaction {
             buffer.usage.add_reply(&reply, is_apart).map(|()| reply)
         });
         let (Ok(reply) | Err(reply)) = replies.collect::<Result<_, _>>().map(Reply::Array);
-        let reply = if buffer.has_predicted { lacks_values() } else { reply };
+        let reply = match reply {
+            _ if long_work::is_stopped() => Reply::error(long_work::STOPPED),
+            _ if buffer.has_predicted => lacks_values(),
+            reply => reply,
+        };
         if reply.is_error() && !PlantedBug::StoppedScriptWrites.is_planted() {
             buffer.effects.roll_back();
         }

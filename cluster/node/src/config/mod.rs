@@ -131,12 +131,23 @@ pub trait ProcessMemory {
     /// two measurements.
     fn target_bytes(&self) -> u64;
 
+    /// Returns the size up to which large work may grow the process. Between the target and this, it need not wait
+    /// for eviction.
+    fn ceiling_bytes(&self) -> u64 {
+        self.target_bytes()
+    }
+
     /// Returns the bytes that the kernel charges to the process and cannot reclaim. A simulated process derives them
     /// from `stored_bytes`, which the node's stores have.
     fn charged_bytes(&self, stored_bytes: u64) -> u64;
 
     /// Returns the allocator's unused memory to the kernel.
     fn release_unused(&self);
+
+    /// Tells the process by how much it is below its target.
+    fn adapt_to(&self, spare_bytes: u64) {
+        let _unused = spare_bytes;
+    }
 }
 
 /// How a node keeps its in-memory keyspaces through a planned restart.

@@ -274,6 +274,11 @@ pub(crate) fn rejected<'a>(text: impl Into<Cow<'static, str>>) -> EvalError<'a> 
     EvalError::Rejected(text.into())
 }
 
+/// Fails unless the node has memory for `size` more bytes of the running evaluation.
+pub(crate) fn announce<'a>(size: usize) -> Result<(), EvalError<'a>> {
+    long_work::allows_allocating(size).then_some(()).ok_or_else(|| rejected(long_work::STOPPED))
+}
+
 /// Shortens a TTL by up to `percent`. The amount is derived from the key and the time, so that keys written
 /// together do not expire together.
 pub(crate) fn with_jitter(ttl_ms: u64, percent: u8, key: &[u8], now_ms: u64) -> u64 {

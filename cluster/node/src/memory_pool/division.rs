@@ -25,7 +25,7 @@ pub(super) struct Division {
     floor: u64,
     pub(super) used_bytes: u64,
     /// The sum of `surplus`.
-    surplus_bytes: u64,
+    pub(super) surplus_bytes: u64,
     spillable_bytes: u64,
 }
 

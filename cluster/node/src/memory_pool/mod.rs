@@ -21,6 +21,7 @@ use crate::cache::{LocalCache, MemoryKeyspaces};
 use crate::config::ProcessMemory;
 use crate::context::{NodeContext, StoreId};
 use crate::storage::Storage;
+use crate::work_memory::Stores;
 
 mod division;
 mod passes;
@@ -75,7 +76,8 @@ impl MemoryPool {
 
     /// Makes the pool follow the memory of the process.
     pub(crate) fn steer_by(&self, process: Box<dyn ProcessMemory>) {
-        assert!(self.steering.set(Steering::new(process)).is_ok(), "a node has one process");
+        let steering = Steering::new(process.into(), self.context.work_memory());
+        assert!(self.steering.set(steering).is_ok(), "a node has one process");
     }
 
     /// Gives the durable stores equal parts, for loading before the periodic task runs.
@@ -150,7 +152,8 @@ impl MemoryPool {
             passes.count_evicted(used_bytes.saturating_sub(after.used_bytes));
             last_bytes = after.used_bytes;
 
-            let is_busy = now_us < busy_until_us || after.victim().is_some();
+            let is_claimed = self.context.work_memory().claimed_bytes() != 0;
+            let is_busy = now_us < busy_until_us || after.victim().is_some() || is_claimed;
             match self.steering.get().map_or(IDLE_PAUSE, |it| it.pause(IDLE_PAUSE)) {
                 _ if passes.is_running() => runtime::sleep(RELOCATION_PAUSE).await,
                 _ if is_busy => runtime::sleep(BUSY_PAUSE).await,
@@ -227,7 +230,8 @@ impl MemoryPool {
             return division;
         };
 
-        steering.measure(division.used_bytes, pool_bytes);
+        let stores = Stores { bytes: division.used_bytes, evictable_bytes: division.surplus_bytes };
+        steering.measure(stores, pool_bytes);
         Division::new(steering.allowed_bytes().unwrap_or(pool_bytes), division.claims)
     }
 

@@ -1,9 +1,11 @@
-//! Lowers the pool while the process has more memory outside the stores than was reserved for that.
+//! Lowers the pool while the process has more memory outside the stores than was reserved for that, or while large
+//! work has claimed some.
 //!
 //! An allocator returns freed memory late, and eviction would go on after it had freed enough. So unused memory is
 //! released before a measurement counts against the stores.
 
 use std::cell::Cell;
+use std::rc::Rc;
 use std::time::Duration;
 
 use evenkeel_core::planted::PlantedBug;
@@ -11,6 +13,7 @@ use evenkeel_core::probes::Probe;
 use evenkeel_runtime::clock::monotonic_us;
 
 use crate::config::ProcessMemory;
+use crate::work_memory::{Stores, WorkMemory};
 
 /// The stores keep one part in this many of the pool, whatever else the process has.
 const KEPT_PARTS: u64 = 8;
@@ -21,7 +24,8 @@ const GROWTH_BYTES_MAX: u64 = 100 << 20;
 
 #[derive(evenkeel_derive::Tables)]
 pub(super) struct Steering {
-    process: Box<dyn ProcessMemory>,
+    process: Rc<dyn ProcessMemory>,
+    work: Rc<WorkMemory>,
     /// What the stores may have by the latest measurement, if that is less than the pool.
     allowed_bytes: Cell<Option<u64>>,
     /// By how much the process was below its target.
@@ -30,9 +34,11 @@ pub(super) struct Steering {
 }
 
 impl Steering {
-    pub(super) fn new(process: Box<dyn ProcessMemory>) -> Steering {
+    pub(super) fn new(process: Rc<dyn ProcessMemory>, work: &Rc<WorkMemory>) -> Steering {
+        work.set_process(Rc::clone(&process));
         Steering {
             process,
+            work: Rc::clone(work),
             allowed_bytes: Cell::default(),
             spare_bytes: Cell::default(),
             next_release_us: Cell::default(),
@@ -43,9 +49,10 @@ impl Steering {
         self.allowed_bytes.get().filter(|_| !PlantedBug::ProcessMemoryIgnored.is_planted())
     }
 
-    /// Measures the process, whose stores have `stored_bytes` of a pool of `pool_bytes`.
-    pub(super) fn measure(&self, stored_bytes: u64, pool_bytes: u64) {
-        let target_bytes = self.process.target_bytes();
+    /// Measures the process, whose stores share a pool of `pool_bytes`.
+    pub(super) fn measure(&self, stores: Stores, pool_bytes: u64) {
+        let stored_bytes = stores.bytes;
+        let target_bytes = self.process.target_bytes().saturating_sub(self.work.claimed_bytes());
         let allowed_at =
             |charged_bytes| (target_bytes + stored_bytes).saturating_sub(charged_bytes);
         let mut charged_bytes = self.process.charged_bytes(stored_bytes);
@@ -61,7 +68,12 @@ impl Steering {
         let allowed_bytes = allowed_at(charged_bytes).max(pool_bytes / KEPT_PARTS);
         Probe::PoolLowered.reach_if(|| allowed_bytes < pool_bytes && allowed_bytes < stored_bytes);
         self.allowed_bytes.set(Some(allowed_bytes).filter(|bytes| *bytes < pool_bytes));
-        self.spare_bytes.set(target_bytes.saturating_sub(charged_bytes));
+        self.spare_bytes.set(self.process.target_bytes().saturating_sub(charged_bytes));
+        self.process.adapt_to(target_bytes.saturating_sub(charged_bytes));
+
+        let evictable_bytes =
+            stores.evictable_bytes.min(stored_bytes.saturating_sub(pool_bytes / KEPT_PARTS));
+        self.work.report(Stores { evictable_bytes, ..stores }, charged_bytes);
     }
 
     pub(super) fn has_reached_target(&self) -> bool {
@@ -78,8 +90,6 @@ impl Steering {
 
 #[cfg(test)]
 mod tests {
-    use std::rc::Rc;
-
     use super::*;
 
     const TARGET: u64 = 1_000;
@@ -91,7 +101,7 @@ mod tests {
         unused_bytes: Cell<u64>,
     }
 
-    impl ProcessMemory for Rc<Outside> {
+    impl ProcessMemory for Outside {
         fn target_bytes(&self) -> u64 {
             TARGET
         }
@@ -109,11 +119,11 @@ mod tests {
     fn only_memory_that_is_in_use_lowers_the_pool() {
         evenkeel_runtime::block_on(async {
             let outside = Rc::new(Outside::default());
-            let steering = Steering::new(Box::new(Rc::clone(&outside)));
+            let steering = Steering::new(Rc::<Outside>::clone(&outside), &Rc::default());
             let allowed_with = |used_bytes, unused_bytes| {
                 outside.used_bytes.set(used_bytes);
                 outside.unused_bytes.set(unused_bytes);
-                steering.measure(POOL, POOL);
+                steering.measure(Stores { bytes: POOL, evictable_bytes: POOL }, POOL);
                 steering.allowed_bytes()
             };
 

@@ -105,7 +105,7 @@ impl MultiMaster {
             _ => {
                 let entry = self.placement.map().catalog().get(call.keyspace).cloned();
                 let entry = &entry.ok_or_else(dropped)?;
-                Ok(all_keys::read(&Reader { this: self, call, entry }, owned).await)
+                Ok(all_keys::read(&Reader { this: self, call, entry }, owned, &self.context).await)
             }
         }
     }

@@ -36,8 +36,12 @@ impl Dispatcher {
                 Some(AllKeys::FlushDb | AllKeys::FlushAll) => this.flush(&keyspace, &caller).await,
                 Some(AllKeys::KeyRange(_)) => no_key_range_error(keyspace.cache().name()),
                 _ => {
-                    all_keys::read(&Reader { this: &this, keyspace: &keyspace, caller }, &owned)
-                        .await
+                    all_keys::read(
+                        &Reader { this: &this, keyspace: &keyspace, caller },
+                        &owned,
+                        &this.host.context,
+                    )
+                    .await
                 }
             }
         }))

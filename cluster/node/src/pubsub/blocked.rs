@@ -19,6 +19,7 @@ use super::wait_queues::{LengthRead, WaitQueues, first};
 use crate::command::BlockingPop;
 use crate::context::{Feature, now};
 use crate::diagnostics::counters::count;
+use crate::work_memory::NO_MEMORY;
 
 /// Maximum size of the keys that one command and all clients of a node wait for, and what a key takes beyond
 /// its bytes.
@@ -95,6 +96,8 @@ impl Broker {
             return Err(format!(
                 "ERR a client can wait for {COMMAND_SIZE_MAX} bytes of keys, and those of a node for {total_max}"
             ));
+        } else if self.context.work_memory().must_stop(self.blocked.size.get()) {
+            return Err(NO_MEMORY.to_owned());
         }
         let subscribed =
             pop.keys.iter().take_while(|_| !self.context.supports(Feature::WaitQueues));

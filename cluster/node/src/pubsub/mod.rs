@@ -38,6 +38,7 @@ use crate::diagnostics::counters::count;
 use crate::placement::Placement;
 use crate::protocol_events::ProtocolEvent;
 use crate::transport::Peers;
+use crate::work_memory::NO_MEMORY;
 
 mod blocked;
 mod changes;
@@ -195,6 +196,8 @@ impl Broker {
         };
         if size != 0 && size_max < table.size() + size {
             return Err(format!("ERR this node's subscriptions would exceed {size_max} bytes"));
+        } else if size != 0 && self.context.work_memory().must_stop(table.size()) {
+            return Err(NO_MEMORY.to_owned());
         } else if kind == Kind::Pattern {
             check_patterns(table.entries(kind).map(|(name, _)| &name[..]).chain(new.copied()))?;
         }

@@ -23,6 +23,7 @@ use crate::state_machine::{Fetched, Missing, SnapshotView, ViewEntry};
 use crate::storage::{Hold, KeySpill, Quota, Storage};
 use crate::task::Unserved;
 use crate::transport::Forwarder;
+use crate::work_memory::Reservation;
 
 pub(super) mod repair;
 
@@ -36,6 +37,9 @@ const REQUEST_READ_COUNT_MAX: usize = 32;
 /// Reloading a spilled key also yields its value, which the request may not need. A request keeps
 /// such values only up to this total size.
 const RELOADED_VALUE_BYTES_MAX: usize = 2 * 1024 * 1024;
+
+/// A request reads fewer bytes than this without a reservation of memory.
+const UNRESERVED_BYTES_MAX: usize = 256 * 1024;
 
 /// Reads values from the log, and repairs corrupt ones from other replicas.
 #[derive(evenkeel_derive::Tables)]
@@ -215,6 +219,8 @@ impl ValueFetcher {
         keys.sort_by_cached_key(|key| {
             self.storage.store_of(number).value_pointer(slots::slot(key), key)
         });
+        let mut room = self.reserve_for(number, &keys).await?;
+
         // Look each key up just before its read, because compaction may move it while earlier
         // batches are read.
         let mut on_disk =
@@ -238,9 +244,31 @@ impl ValueFetcher {
                         version,
                         &value,
                     );
+                    room.iter_mut().for_each(|room| room.spend(value.len()));
                     fetched.values.insert(key, (version, value));
                 }
             }
+        }
+    }
+
+    /// Waits for the memory of these values, if they are large.
+    async fn reserve_for(
+        &self,
+        number: u32,
+        keys: &[Bytes],
+    ) -> Result<Option<Reservation>, Unserved> {
+        let memory = self.context.work_memory();
+        if !memory.has_limit() {
+            return Ok(None);
+        }
+
+        let size_of = |key: &Bytes| {
+            let store = self.storage.store_of(number);
+            store.peek_unspilled(slots::slot(key), key).map_or(0, |found| found.size as usize)
+        };
+        match keys.iter().map(size_of).sum() {
+            ..UNRESERVED_BYTES_MAX => Ok(None),
+            size => memory.reserve(size).await.map(Some).ok_or(Unserved::Busy),
         }
     }
 

@@ -459,6 +459,10 @@ impl Leader {
             }
             return Attempt::Unserved(Unserved::Busy);
         }
+        if !self.groups.has_memory_for(payload.len()) {
+            return Attempt::Unserved(Unserved::Busy);
+        }
+
         count(&self.proposals);
         match self.groups.propose(group, payload.clone()) {
             Err(Refusal::NotLeader { leader }) => Attempt::Unserved(Unserved::NotLeader(leader)),

@@ -9,6 +9,7 @@ use futures_util::future::join_all;
 
 use crate::command::scatter::{self, Plan};
 use crate::command::{AllKeys, OwnedInvocation, scan};
+use crate::context::NodeContext;
 use crate::evaluation::value_size;
 use crate::state_machine::key_scan::{RETURNED_BYTES_MAX, SCANNED_COUNT_MAX};
 use crate::state_machine::{invalid_cursor, list_keys};
@@ -31,13 +32,18 @@ pub(crate) trait ShardReader {
     async fn read(&self, shard: u16, command: &OwnedInvocation) -> Option<Reply>;
 }
 
-pub(crate) async fn read(shards: &impl ShardReader, command: &OwnedInvocation) -> Reply {
+pub(crate) async fn read(
+    shards: &impl ShardReader,
+    command: &OwnedInvocation,
+    context: &NodeContext,
+) -> Reply {
     match command.borrowed().over_all_keys() {
         Some(AllKeys::DbSize) => count(shards, command).await,
         Some(AllKeys::RandomKey) => random_key(shards, command).await,
         Some(AllKeys::Scan(_)) => scan_page(shards, command).await,
         Some(AllKeys::Keys { pattern }) => {
-            list_keys(pattern, async |scan| scan_page(shards, scan).await).await
+            let read_page = async |scan: &OwnedInvocation| scan_page(shards, scan).await;
+            list_keys(pattern, context.work_memory(), read_page).await
         }
         _ => Reply::error("ERR this command does not read a whole keyspace"),
     }

@@ -33,6 +33,24 @@ const UNRECORDED_WRITE_COUNT_MAX: u8 = 24;
 const SMALL_WRITE_SIZE_MAX: usize = 256;
 
 impl Node {
+    /// Returns by how many bytes the process can grow before work must wait.
+    #[doc(hidden)]
+    pub fn free_memory_bytes(&self) -> u64 {
+        self.context.work_memory().free_bytes()
+    }
+
+    /// Measures the process, and returns whether it can grow by this much before work must wait.
+    #[doc(hidden)]
+    pub fn has_memory_for(&self, bytes: u64) -> bool {
+        self.context.work_memory().has_room(bytes, 0)
+    }
+
+    /// Returns whether the process is near `node.memory_max`, and eviction can do no more about that.
+    #[doc(hidden)]
+    pub fn is_memory_exhausted(&self) -> bool {
+        self.context.work_memory().is_exhausted()
+    }
+
     /// Returns the cluster topology as known to this node. Takes time linear in the number of
     /// shards.
     pub fn topology(&self) -> Topology {

@@ -24,6 +24,7 @@ use crate::evaluation::{EvalError, STRING_SIZE_MAX};
 use crate::placement::Route;
 use crate::request::pipeline::{Kind, Nesting, PipelineOrder, Slots};
 use crate::server::Node;
+use crate::work_memory::NO_MEMORY;
 
 /// Maximum size of a payload that is read in pages, in bytes.
 const PAYLOAD_SIZE_MAX: usize = 128 * 1024 * 1024;
@@ -52,9 +53,7 @@ impl Node {
         if matches!(route, Route::MultiMaster(_))
             || matches!(route, Route::Consensus(shards) if shards.are_ranges())
             || !self.context.supports(Feature::LargeValues)
-            || command
-                .payload()
-                .is_some_and(|it| it.len() <= batch_limit(STRING_SIZE_MAX, "restore-size"))
+            || command.payload().is_some_and(fits_one_request)
         {
             return None;
         }
@@ -127,6 +126,8 @@ impl Transfer {
         let (mut pieces, mut stamp, mut total_count, mut size) = (Vec::new(), None, 0, 0);
         let (mut position, mut count) =
             (0, batch_limit(FIRST_PAGE_COUNT, "restore-first-page") as u64);
+        let memory = self.node.context.work_memory();
+        let mut room = None;
         loop {
             let reply = match first.take() {
                 Some(reply) => reply,
@@ -161,6 +162,10 @@ impl Transfer {
             (position, count) =
                 (page.next, batch_limit(fitting.min(PAGE_SIZE) as usize, "restore-page") as u64);
             pieces.push(page.piece);
+
+            // The pieces are copied into the payload. Then they are freed, and that is copied into the reply.
+            drop(room.take());
+            room = Some(memory.reserve(size).await.ok_or_else(|| Reply::error(NO_MEMORY))?);
             if position == 0 {
                 break;
             }
@@ -169,6 +174,7 @@ impl Transfer {
             return Ok(Some(Reply::Null)); // All fields have expired.
         }
         let payload = DumpWriter::join(total_count, &pieces).ok_or_else(invalid_page)?;
+        drop(room);
         Ok(Some(Reply::Bulk(payload.into())))
     }
 
@@ -206,10 +212,11 @@ impl Transfer {
 
     async fn write_parts(
         &self,
-        parts: Vec<Vec<u8>>,
+        parts: Vec<payload::Part>,
         last: &OwnedInvocation,
     ) -> Result<Reply, Reply> {
         for part in parts {
+            let part = part.into_resp();
             let Parse::Command { arguments, .. } = resp::parse(&part, &resp::Limits::DEFAULT)
             else {
                 return Err(Reply::error("ERR Bad data format: an element is too large"));
@@ -240,6 +247,11 @@ impl Transfer {
 fn in_task(work: impl Future<Output = Reply> + 'static) -> impl Future<Output = Reply> {
     let task = runtime::spawn(work);
     async move { task.await.unwrap_or_else(|| ErrorKind::Stopping.reply("")) }
+}
+
+fn fits_one_request(payload: &[u8]) -> bool {
+    payload.len() <= batch_limit(STRING_SIZE_MAX, "restore-size")
+        && !payload::expands_beyond(payload, STRING_SIZE_MAX)
 }
 
 fn is_page(reply: &Reply) -> bool {

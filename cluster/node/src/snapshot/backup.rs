@@ -232,8 +232,8 @@ impl Backups {
         Reply::Array(numbers.iter().map(|it| Reply::Integer(*it as i64)).chain(bounds).collect())
     }
 
-    /// Drops a set of snapshots when its client is idle, a view is invalid, the pins hold space that
-    /// the log needs, or the node shuts down.
+    /// Drops a set of snapshots when its client is idle, a view is invalid, it holds memory or disk
+    /// space that the node needs, or the node shuts down.
     async fn watch_set(self: Rc<Self>, id: u64) {
         loop {
             runtime::sleep(POLL_INTERVAL).await;
@@ -247,6 +247,7 @@ impl Backups {
             if is_idle
                 || all.iter().any(|it| it.view.is_invalidated())
                 || BACKUP_COUNT_MAX * scaled(COPY_ON_WRITE_BYTES_MAX) < copied
+                || self.context.work_memory().must_stop(copied)
                 || self.quota.is_pressed_by_pins()
                 || self.context.is_closing()
             {

@@ -167,6 +167,10 @@ impl SnapshotSender {
             stream.send(SnapshotChunk { state, ..SnapshotChunk::default() }).await?;
         }
         loop {
+            if self.context.work_memory().must_stop(view.pre_image_bytes()) {
+                return None;
+            }
+
             let size =
                 if buggify_at(BuggifyPoint::KeyByKey, "snapshot-chunk") { 1 } else { CHUNK_BYTES };
             let entries =
@@ -230,7 +234,7 @@ impl SnapshotSender {
             state: state.into(),
         };
         let slots = self.context.slots_of(number);
-        // The view has no memory limit, because the follower must catch up at any write rate. It
+        // The view has no fixed limit, because the follower must catch up at any write rate. It
         // saves at most one old version of each key that the shard has now.
         let view = group.open_view(slots, usize::MAX);
         Some((begin, view))

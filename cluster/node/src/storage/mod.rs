@@ -25,7 +25,7 @@ use std::time::Duration;
 
 use evenkeel_core::consensus::{LogIndex, Micros};
 use evenkeel_core::placement::catalog::KeyspaceEntry;
-use evenkeel_engine::limits::PENDING_SIZE_MAX;
+use evenkeel_engine::limits::{GROUP_SIZE_MAX, PENDING_SIZE_MAX};
 use evenkeel_engine::store::{Eviction, Store, StoreSet};
 use evenkeel_engine::{
     Engine, Event, Histogram, Piece, ReadTicket, Record, RecordKind, ScanTicket, Sequence,
@@ -158,10 +158,14 @@ impl Storage {
     }
 
     /// Returns whether the write backlog is so large that optional appends must wait. Otherwise the
-    /// engine could refuse a mandatory append, which terminates the process, or use up its reserve.
+    /// engine could refuse a mandatory append, which terminates the process, use up its reserve,
+    /// or outgrow the memory limit.
     pub(crate) fn is_backlogged(&self) -> bool {
         let engine = self.engine();
-        PENDING_SIZE_MAX / 2 < engine.pending_bytes() || engine.is_reserve_short()
+        let pending_bytes = engine.pending_bytes();
+        let is_too_large =
+            || PENDING_SIZE_MAX / 2 < pending_bytes || self.context.work_memory().free_bytes() == 0;
+        2 * GROUP_SIZE_MAX < pending_bytes && is_too_large() || engine.is_reserve_short()
     }
 
     pub(crate) fn engine(&self) -> Ref<'_, Engine> {

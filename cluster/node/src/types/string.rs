@@ -81,11 +81,7 @@ impl<'v, 'a> StringValue<'v, 'a> {
                  {REPLY_SIZE_MAX}: use GETRANGE or DUMP"
             )));
         }
-        self.read_any(range)
-    }
 
-    /// Like `read`, up to the limit on a command's work.
-    pub(crate) fn read_any(&self, range: Range<usize>) -> Result<'a, Cow<'v, [u8]>> {
         let range = range.start.min(self.size())..range.end.min(self.size());
         match &self.form {
             Form::Whole(bytes) => Ok(bytes[range].into()),

@@ -16,10 +16,6 @@ const CLIENT_BYTES_MAX: u64 = 256 << 20;
 /// The reserve for all else outside the stores has this size plus an eighth of the limit, and at most a quarter.
 const RESERVE_BASE_BYTES: u64 = 96 << 20;
 
-/// The process is kept below its limit by this size plus a 32nd of the limit, and by at most a quarter. That is for
-/// what arrives between two measurements, and for the kernel's own tables.
-const MARGIN_BASE_BYTES: u64 = 64 << 20;
-
 /// Returns a memory setting as it is written.
 pub(crate) fn text(size: ByteSize) -> String {
     if size == AUTO { "auto".to_owned() } else { size.to_string() }
@@ -31,12 +27,6 @@ impl Config {
         let ByteSize(limit) = self.node.memory_max?;
         let reserve = (RESERVE_BASE_BYTES + limit / 8).min(limit / 4);
         Some((limit - reserve - self.limits.client_memory_max.0) >> 20 << 20)
-    }
-
-    /// Returns the most memory that the process should have, if the node has a limit.
-    pub(crate) fn memory_target_bytes(&self) -> Option<u64> {
-        let ByteSize(limit) = self.node.memory_max?;
-        Some(limit - (MARGIN_BASE_BYTES + limit / 32).min(limit / 4))
     }
 
     /// Replaces each `auto` that stands for a size, and checks the limit.

@@ -75,7 +75,7 @@ impl LocalCache {
             Some(AllKeys::Keys { pattern }) => {
                 let read_page =
                     async |scan: &OwnedInvocation| self.read_page(&scan.borrowed()).await;
-                list_keys(pattern, read_page).await
+                list_keys(pattern, self.context.work_memory(), read_page).await
             }
             Some(AllKeys::DbSize) => Reply::Integer(self.len_in_both_tiers() as i64),
             _ => self.read_page(command).await,

@@ -15,7 +15,7 @@ use super::{ADDS, Docs, FAST, READS, basic_row, spec};
 use crate::command::properties::PROCESSES_STRINGS;
 use crate::command::registry::{DataCommand, Handler};
 use crate::evaluation::events::Event;
-use crate::evaluation::{EvalError, EvalResult, Evaluation, rejected};
+use crate::evaluation::{EvalError, EvalResult, Evaluation, announce, rejected};
 use crate::types::collection::each;
 use crate::types::collection::sparse_string::count_ones;
 
@@ -23,8 +23,10 @@ mod field;
 
 /// `BITPOS` searches this many bits first, and then ever larger parts.
 const SEARCHED_BITS_MIN: usize = 8 * 4096;
-/// Maximum size of all sources of `BITOP`, in bytes. They are in memory together.
+/// Maximum size of all sources of `BITOP`, in bytes.
 const COMBINED_SIZE_MAX: usize = 128 * 1024 * 1024;
+/// It copies this many bytes of a source at a time. That is what one directory of a sparse string covers.
+const COMBINED_PART_SIZE: usize = 2 * 1024 * 1024;
 
 #[rustfmt::skip] // One row per line.
 pub(super) const COMMANDS: &[DataCommand] = &[
@@ -216,23 +218,36 @@ pub(super) fn combine<'a>(
             "ERR the source values are more than {COMBINED_SIZE_MAX} bytes: combine fewer keys at once"
         )));
     }
-    let sources = each(&strings, |string| string.read_any(0..usize::MAX))?;
-    let size = sources.iter().map(|source| source.len()).max().unwrap_or(0);
-    let mut result = sources[0].to_vec();
-    result.resize(size, 0);
-    for source in &sources[usize::from(operator != "not")..] {
-        let pairs = result.iter_mut().zip(&source[..]);
-        match operator {
-            "and" => pairs.for_each(|(byte, other)| *byte &= other),
-            "or" => pairs.for_each(|(byte, other)| *byte |= other),
-            "xor" => pairs.for_each(|(byte, other)| *byte ^= other),
-            _ => pairs.for_each(|(byte, other)| *byte = !other),
-        }
+
+    // The result becomes chunks, which are copied into the store and for the other replicas.
+    let size = strings.iter().map(|string| string.size()).max().unwrap_or(0);
+    announce(3 * size)?;
+
+    let mut result = vec![if operator == "and" { u8::MAX } else { 0 }; size];
+    each(result.chunks_mut(COMBINED_PART_SIZE).enumerate(), |(index, part)| {
+        let start = index * COMBINED_PART_SIZE;
+        each(&strings, |string| {
+            let source = string.read(start..start + part.len())?;
+            combine_part(operator, part, &source);
+            Ok(())
+        })
+    })?;
+    Ok(result)
+}
+
+/// A source that is shorter than the result counts as followed by zeros.
+fn combine_part(operator: &str, result: &mut [u8], source: &[u8]) {
+    let (covered, rest) = result.split_at_mut(source.len());
+    let pairs = covered.iter_mut().zip(source);
+    match operator {
+        "and" => pairs.for_each(|(byte, other)| *byte &= other),
+        "or" => pairs.for_each(|(byte, other)| *byte |= other),
+        "xor" => pairs.for_each(|(byte, other)| *byte ^= other),
+        _ => pairs.for_each(|(byte, other)| *byte = !other),
     }
     if operator == "and" {
-        result[sources.iter().map(|source| source.len()).min().unwrap_or(0)..].fill(0);
+        rest.fill(0);
     }
-    Ok(result)
 }
 
 impl Span {

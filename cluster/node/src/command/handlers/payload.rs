@@ -8,7 +8,7 @@ use evenkeel_wire::resp;
 
 use super::dump::KINDS;
 use super::restore::{PartBuilder, StringParts};
-use crate::evaluation::{EvalError, rejected};
+use crate::evaluation::{EvalError, announce, rejected};
 use crate::long_work;
 use crate::types::collection::{Kind, Result};
 
@@ -19,6 +19,10 @@ const PARTS_SIZE_MAX: usize = 256 * 1024 * 1024;
 /// What an element takes besides its bytes, in a whole value and in a part.
 const ELEMENT_COST: usize = 96;
 const PART_ELEMENT_COST: usize = 12;
+/// LZF compresses a string by less than this factor.
+const EXPANSION_MAX: usize = 100;
+/// A string of this size is decoded without asking for memory first.
+const UNANNOUNCED_SIZE_MAX: usize = 1024 * 1024;
 
 /// The value in a payload.
 #[derive(Default)]
@@ -27,20 +31,52 @@ pub(super) struct Decoded<'k> {
     pub(super) collection: Option<(Kind, PartBuilder)>,
     /// The key of the parts, unless the value is kept whole.
     key: Option<&'k [u8]>,
-    parts: Vec<Vec<u8>>,
+    parts: Vec<Part>,
     count: usize,
     size: usize,
     last_id: StreamId,
 }
 
-/// Returns the `RESTOREPART` commands that write a payload's value to `key`. They are encoded as RESP, which takes
-/// far less memory than their arguments would. A hash whose fields have all expired has none.
-pub(crate) fn parts_of(payload: &[u8], key: &[u8], now_ms: u64) -> Result<Vec<Vec<u8>>> {
+/// A `RESTOREPART` command as compressed RESP, so that all parts together take about as much memory as their payload.
+pub(crate) struct Part(Vec<u8>);
+
+/// Returns whether the value in a payload has more than `size_max` bytes. It decodes little more than that.
+pub(crate) fn expands_beyond(payload: &[u8], size_max: usize) -> bool {
+    if payload.len() <= size_max / EXPANSION_MAX {
+        return false;
+    }
+
+    let mut size = string_size(payload);
+    let _stopped_or_invalid = rdb::read_bounded_dump(payload, 0, &mut |event| {
+        if let rdb::Event::Element(element) = event {
+            size += element.size() + PART_ELEMENT_COST;
+        }
+        if size <= size_max { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+    });
+    size_max < size
+}
+
+/// Returns the size of the string in a payload without decoding it, or 0 for another value.
+fn string_size(payload: &[u8]) -> usize {
+    let mut string_size = 0;
+    let _stopped_or_invalid = rdb::read_bounded_dump(payload, 0, &mut |event| match event {
+        rdb::Event::Begin(_, rdb::Kind::String) => ControlFlow::Continue(()),
+        rdb::Event::Skipped(rdb::Skip::TooLarge { size }) => {
+            string_size = size as usize;
+            ControlFlow::Break(())
+        }
+        _ => ControlFlow::Break(()),
+    });
+    string_size
+}
+
+/// Returns the parts that write a payload's value to `key`. A hash whose fields have all expired has none.
+pub(crate) fn parts_of(payload: &[u8], key: &[u8], now_ms: u64) -> Result<Vec<Part>> {
     let Decoded { string, collection, mut parts, .. } =
         Decoded { key: Some(key), ..Decoded::default() }.read(payload, now_ms)?;
     match collection {
-        Some((_, mut builder)) => parts.extend(builder.take(true).iter().map(encode)),
-        None => parts.extend(StringParts::new(key, string, 0, false).map(|part| encode(&part))),
+        Some((_, mut builder)) => parts.extend(builder.take(true).iter().map(Part::new)),
+        None => parts.extend(StringParts::new(key, string, 0, false).map(|part| Part::new(&part))),
     }
     Ok(parts)
 }
@@ -56,6 +92,14 @@ impl Decoded<'_> {
         } else if !rdb::has_valid_footer(payload) {
             return Err(rejected("ERR DUMP payload version or checksum are wrong"));
         }
+
+        if UNANNOUNCED_SIZE_MAX / EXPANSION_MAX < payload.len() {
+            let size = Some(string_size(payload)).filter(|size| *size <= DECODED_SIZE_MAX);
+            let size = size.unwrap_or(0);
+            let copied_size = if self.key.is_some() { size.min(2 * payload.len()) } else { size };
+            announce(size + copied_size)?;
+        }
+
         let mut result = Ok(());
         let read = rdb::read_bounded_dump(payload, DECODED_SIZE_MAX as u64, &mut |event| {
             result = self.visit(event, now_ms);
@@ -117,7 +161,7 @@ impl Decoded<'_> {
         } else if size_max < self.size {
             return Err(too_large(size_max));
         } else if self.key.is_some() {
-            self.parts.extend(builder.take(false).iter().map(encode));
+            self.parts.extend(builder.take(false).iter().map(Part::new));
         }
         long_work::allows(size).then_some(()).ok_or_else(|| rejected(long_work::STOPPED))
     }
@@ -131,9 +175,17 @@ fn too_large(size_max: usize) -> EvalError<'static> {
     rejected(format!("ERR the value needs more than {size_max} bytes: use `evenkeel import`"))
 }
 
-fn encode(command: &OwnedCommand) -> Vec<u8> {
-    let mut bytes = Vec::new();
-    resp::write_command(&Vec::from_iter(command.arguments.iter().map(|it| &it[..])), &mut bytes);
-    bytes.shrink_to_fit();
-    bytes
+impl Part {
+    fn new(command: &OwnedCommand) -> Part {
+        let arguments = Vec::from_iter(command.arguments.iter().map(|it| &it[..]));
+        let mut bytes = Vec::new();
+        resp::write_command(&arguments, &mut bytes);
+
+        // The copy has no spare capacity.
+        Part(lz4_flex::compress_prepend_size(&bytes).as_slice().to_vec())
+    }
+
+    pub(crate) fn into_resp(self) -> Vec<u8> {
+        lz4_flex::decompress_size_prepended(&self.0).expect("the part was compressed here")
+    }
 }

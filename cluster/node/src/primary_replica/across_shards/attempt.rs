@@ -305,7 +305,8 @@ impl<'a, 'c> LockingAttempt<'a, 'c> {
     fn charge(&self, size: usize) -> Result<(), Failure> {
         self.value_bytes.add(size);
         let own = self.value_bytes.own();
-        let must_wait = LARGE_SIZE < own && VALUE_BYTES_MAX.max(own) < self.value_bytes.of_others();
+        let must_wait = LARGE_SIZE < own && VALUE_BYTES_MAX.max(own) < self.value_bytes.of_others()
+            || self.coordinator.host.context.work_memory().must_stop(own);
         if must_wait { Err(self.progress.fail(false)) } else { Ok(()) }
     }
 

@@ -19,7 +19,27 @@ use crate::transport::payload_size;
 /// A stalled group takes no more entries once this many are committed but not applied.
 const STALLED_ENTRY_COUNT_MAX: u64 = 4_096;
 
+/// A smaller entry is proposed without a look at the memory.
+const LARGE_ENTRY_SIZE: usize = 32 * 1024;
+/// So is any entry while no more than this many bytes are unapplied, so that writes always go on.
+const UNCHECKED_BYTES_MAX: u64 = 2 * 1024 * 1024;
+/// An entry is copied into the log's buffer, the messages to the followers and the store.
+const COPY_COUNT: u64 = 4;
+
 impl Groups {
+    /// Returns whether the process can hold the copies of a new entry. Those of the unapplied entries may not all
+    /// have been made yet.
+    pub(crate) fn has_memory_for(&self, entry_size: usize) -> bool {
+        let memory = self.context.work_memory();
+        if entry_size < LARGE_ENTRY_SIZE || !memory.has_limit() {
+            return true;
+        }
+
+        let unapplied_bytes = self.storage.unapplied_bytes();
+        unapplied_bytes <= UNCHECKED_BYTES_MAX
+            || memory.has_room(COPY_COUNT * entry_size as u64 + unapplied_bytes, 0)
+    }
+
     /// Passes a peer's message to a group, without the entries that the log has no space for.
     pub(crate) fn receive(
         self: &Rc<Self>,
@@ -106,7 +126,8 @@ impl Groups {
     pub(crate) fn is_far_behind(&self, group: &Group) -> bool {
         group.is_stalled()
             && (group.machine.applied.0 + STALLED_ENTRY_COUNT_MAX <= group.stall.commit.0
-                || PENDING_SIZE_MAX as u64 <= self.storage.unapplied_bytes())
+                || PENDING_SIZE_MAX as u64 <= self.storage.unapplied_bytes()
+                || self.context.work_memory().is_exhausted())
     }
 
     /// Whether the entry at `index` would replace an unapplied entry of an older ballot.

@@ -66,10 +66,14 @@ impl Router {
                 all_keys::read(
                     &RangeWalk { router: self, keyspace: shards.keyspace, caller },
                     command,
+                    &self.context,
                 )
                 .await
             }
-            false => all_keys::read(&Reader { router: self, shards, caller }, command).await,
+            false => {
+                all_keys::read(&Reader { router: self, shards, caller }, command, &self.context)
+                    .await
+            }
         }
     }
 

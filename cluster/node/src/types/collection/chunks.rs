@@ -18,8 +18,8 @@ use super::tree_node::{Stored, Subtree, TreeNode, put_number, take_number};
 use super::{Result, damaged, id_of};
 use crate::diagnostics::buggify::batch_limit;
 use crate::evaluation::{
-    ChunkPart, Chunking, EvalError, Evaluation, Seen, Update, View, WrittenBytes, hidden_keys,
-    rejected,
+    ChunkPart, Chunking, EvalError, Evaluation, Seen, Update, View, WrittenBytes, announce,
+    hidden_keys, rejected,
 };
 use crate::long_work;
 
@@ -404,6 +404,7 @@ impl<'v, 'a> Chunks<'v, 'a> {
             Seen::PresentElsewhere { size, .. } => {
                 Probe::ChunkReadFromDisk.reach();
                 self.charge(size as usize)?;
+                announce(size as usize)?;
                 let is_wanted = |key: &WrittenBytes<'_>| matches!(self.view.get(key), Seen::PresentElsewhere { size, .. } if size as usize <= READ_AHEAD_SIZE_MAX);
                 let siblings = self.siblings.take().into_iter().map(|it| self.key(id, it));
                 Err(EvalError::NeedValues(
