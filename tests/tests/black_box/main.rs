@@ -55,6 +55,7 @@ mod logging;
 mod many_keys;
 mod membership;
 mod memory;
+mod memory_limit;
 mod messages;
 mod metrics;
 mod multi;

@@ -110,7 +110,7 @@ impl Resp {
     }
 }
 
-fn encoded(arguments: &[impl AsRef<[u8]>]) -> Vec<u8> {
+pub(crate) fn encoded(arguments: &[impl AsRef<[u8]>]) -> Vec<u8> {
     let mut bytes = format!("*{}\r\n", arguments.len()).into_bytes();
     for argument in arguments.iter().map(AsRef::as_ref) {
         bytes.extend_from_slice(format!("${}\r\n", argument.len()).as_bytes());
