@@ -45,8 +45,9 @@ pub use self::relocation::Relocation;
 use self::segment_usage::SegmentUsage;
 pub use self::segment_usage::{Allowance, Live, Stale};
 pub use self::set::StoreSet;
+use self::sharing::Sharing;
 #[doc(hidden)]
-pub use self::sharing::Usage;
+pub use self::sharing::{Order, Turn, Usage};
 #[doc(hidden)]
 pub use self::sparing::EvictionPolicy;
 use self::sparing::Victims;
@@ -236,10 +237,8 @@ pub struct Store {
     /// Holds a key while its item is moved.
     scratch: Vec<u8>,
     stats: Stats,
-    access_count: u64,
+    sharing: Sharing,
     must_spill: bool,
-    /// Whether `evict_some` has been called.
-    has_evicted_early: bool,
     lag: Histogram,
     segment_usage: SegmentUsage,
     /// `None` unless range queries are enabled.
@@ -289,9 +288,8 @@ impl Store {
             flushed: Flushed::default(),
             scratch: Vec::new(),
             stats: Stats::default(),
-            access_count: 0,
+            sharing: Sharing::default(),
             must_spill: false,
-            has_evicted_early: false,
             lag: Histogram::default(),
             segment_usage: SegmentUsage::default(),
             ordered_index: None,

@@ -78,6 +78,8 @@ pub(super) struct Arena {
     vacant: Vec<u32>,
     segment_count_max: usize,
     chains: [Chain; QUEUES.len()],
+    /// The latest time that the caller has given, or 0.
+    now_us: u64,
 }
 
 struct Segment {
@@ -93,6 +95,8 @@ struct Segment {
     dead: u32,
     older: u32,
     newer: u32,
+    /// When its newest item entered the queue.
+    entered_us: u64,
 }
 
 #[derive(Clone, Copy)]
@@ -134,7 +138,29 @@ impl Arena {
             Tier::MemoryOnly => SEGMENT_COUNT_MAX,
             Tier::BackedByLog => (spill_table::FIRST_ADDRESS >> OFFSET_BITS) as usize,
         };
-        Arena { tier, segments, vacant, segment_count_max, chains: [EMPTY; _] }
+        Arena { tier, segments, vacant, segment_count_max, chains: [EMPTY; _], now_us: 0 }
+    }
+
+    /// Sets the time at which further items enter their queues. The first call also dates the existing ones.
+    pub(super) fn set_time(&mut self, now_us: u64) {
+        if self.now_us == 0 {
+            self.segments.iter_mut().for_each(|segment| segment.entered_us = now_us);
+        }
+        self.now_us = now_us;
+    }
+
+    /// Returns a time by which the oldest live item of a chain had entered it.
+    pub(super) fn oldest_entered_us(&self, queue: Queue) -> Option<u64> {
+        let mut segment = self.segments.get(self.chains[queue as usize].oldest as usize)?;
+        while segment.dead == segment.used() {
+            segment = self.segments.get(segment.newer as usize)?;
+        }
+        Some(segment.entered_us)
+    }
+
+    /// Returns a time by which an item had entered its chain.
+    pub(super) fn entered_us(&self, address: ItemAddress) -> u64 {
+        self.segments[split(address).0 as usize].entered_us
     }
 
     /// Empties the arena. The result frees one segment at a time.
@@ -252,7 +278,8 @@ impl Arena {
     ) -> ItemAddress {
         let number = self.segment_for(queue, size);
         self.chains[queue as usize].add(size);
-        let items = &mut self.segments[number as usize].items;
+        let Segment { items, entered_us, .. } = &mut self.segments[number as usize];
+        *entered_us = self.now_us;
         let offset = items.len();
         write(items);
         assert!(items.len() == offset + size, "the item has the announced size");
@@ -343,6 +370,7 @@ impl Arena {
         let size = header.stored_size(self.queue(address).has_values());
         let target = self.segment_for(to, size);
         self.chains[to as usize].add(size);
+        self.segments[target as usize].entered_us = self.now_us;
         let at = self.segments[target as usize].items.len();
         if number == target {
             self.segments[number as usize].items.extend_from_within(offset..offset + size);
@@ -397,12 +425,14 @@ impl Arena {
         let Some(number) = self.next_to_compact(queue, effort) else { return false };
         let segment = &mut self.segments[number as usize];
         let items = std::mem::take(&mut segment.items);
+        let entered_us = segment.entered_us;
         let mut offset = segment.consumed as usize;
         while offset < items.len() {
             let size = item::stored_size(self.tier, &items[offset..], queue.has_values());
             if !item::is_dead(&items[offset..]) {
                 let item = &items[offset..offset + size];
                 let output = self.output(queue, number, size);
+                self.segments[output as usize].entered_us = entered_us;
                 let target = &mut self.segments[output as usize].items;
                 let new = join(output, target.len());
                 target.extend_from_slice(item);
@@ -532,6 +562,7 @@ impl Arena {
             dead: 0,
             older: NONE,
             newer: NONE,
+            entered_us: self.now_us,
         };
         let number = match self.vacant.pop() {
             Some(number) => {

@@ -8,7 +8,7 @@
 use super::{CHANCES_MAX, DEAD_PARTS_MIN, Eviction, Policy, Store, USUAL};
 
 /// The work of one `shrink_step`, a few milliseconds. The unit is one small item examined.
-const STEP_WORK_MAX: usize = 4_096;
+pub(super) const STEP_WORK_MAX: usize = 4_096;
 /// An item counts once more per this many bytes, because it may be copied.
 const BYTES_PER_WORK: usize = 1_024;
 /// The work of compacting one arena segment.
@@ -97,7 +97,7 @@ impl Store {
 
     /// Frees some memory or gives one item a second chance. Returns the work done, or `None` if
     /// nothing can be freed.
-    fn shrink_once(&mut self, chances: &mut usize) -> Option<usize> {
+    pub(super) fn shrink_once(&mut self, chances: &mut usize) -> Option<usize> {
         let (len, evicted) = (self.arena.resident_len(), self.stats.evicted);
         if self.policy.shrink(self.value_count()) {
             return Some(1);

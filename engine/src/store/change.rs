@@ -6,8 +6,8 @@ use super::deadlines::Deadlines;
 use super::item::{self, Header};
 use super::policy::{Decision, QueueSizes, Rule};
 use super::{
-    CHANCES_MAX, ChunkTable, DEAD_BYTES_MIN, DEAD_PARTS_MIN, Evicted, Eviction, Found, QUEUES,
-    RECLAIMED_COUNT_MAX, Removal, SLOTS_PER_GROUP, Store, Tier, URGENT, USUAL, Value,
+    CHANCES_MAX, ChunkTable, DEAD_BYTES_MIN, DEAD_PARTS_MIN, Evicted, Eviction, Found, Live,
+    QUEUES, RECLAIMED_COUNT_MAX, Removal, SLOTS_PER_GROUP, Store, Tier, URGENT, USUAL, Value,
 };
 use crate::ValueType;
 use crate::bugs::{Bug, planted};
@@ -87,7 +87,7 @@ impl Store {
         let size = resident.map(|address| self.header(address).item_size(self.tier, true) as u32);
         // With `evict_some`, a full store can be far below its budget.
         let capacity =
-            if self.has_evicted_early { self.bytes_used() } else { self.memory_bytes_max };
+            if self.sharing.has_evicted_early { self.bytes_used() } else { self.memory_bytes_max };
         self.policy.record_lookup(
             hash,
             size,
@@ -106,7 +106,7 @@ impl Store {
         key: &[u8],
         value: Option<&[u8]>,
     ) {
-        self.access_count += 1;
+        self.sharing.note_access();
         header.generation = self.flushed.generation(slot);
         let address = match old {
             None => {
@@ -153,7 +153,7 @@ impl Store {
         if self.tier == Tier::BackedByLog {
             self.segment_usage.add_value(&header);
             self.segment_usage.add_key(slot, key.len());
-            self.disk_eviction.pass(self.index.len());
+            self.disk_eviction.pass(Live::of(&header).bytes);
             if header.is_changed {
                 self.segment_usage.changed(slot, tag, key.len());
             }
@@ -390,7 +390,9 @@ impl Store {
             }
             return Some(size);
         }
-        let next = self.policy.next(self.sizes(), self.without_spared(self.memory_bytes_max));
+        let next = self.sharing.turn_queue.unwrap_or_else(|| {
+            self.policy.next(self.sizes(), self.without_spared(self.memory_bytes_max))
+        });
         let other = if next == Queue::Main { Queue::Young } else { Queue::Main };
         let mut address = self.candidate(next).or_else(|| self.candidate(other))?;
         let mut rival = None;

@@ -1,8 +1,8 @@
 //! What a caller needs to evict keys from a store that a log backs: which keys were read recently, how much memory
 //! the keys need, and counters. The store itself never removes such a key.
 //!
-//! Reads are kept in two Bloom filters. When the keys that were inserted or spared amount to half of the store, the
-//! newer filter replaces the older one. So a read counts for between a half and a whole pass over the log.
+//! Reads are kept in two Bloom filters. The caller has the newer one replace the older one after each half of a pass
+//! over the log, which it measures by the bytes that were inserted or spared.
 //!
 //! Invariant: `was_read_recently` is true for a key that was read since the last replacement but one.
 
@@ -28,14 +28,14 @@ pub struct EvictedKeys {
 pub(super) struct DiskEviction {
     /// `None` unless reads are tracked.
     reads: Option<RecentReads>,
+    /// The bytes of the log that were inserted or spared since the reads last aged.
+    passed_bytes: u64,
     evicted: EvictedKeys,
 }
 
 struct RecentReads {
     newer: Vec<u64>,
     older: Vec<u64>,
-    /// The keys inserted or spared since `newer` was created.
-    passed_count: usize,
 }
 
 #[doc(hidden)]
@@ -43,11 +43,7 @@ impl Store {
     /// Starts or stops remembering which keys are read. That takes up to two bytes per key.
     pub fn track_reads(&mut self, is_wanted: bool) {
         if is_wanted != self.disk_eviction.reads.is_some() {
-            let new = || RecentReads {
-                newer: empty_filter(self.len()),
-                older: empty_filter(0),
-                passed_count: 0,
-            };
+            let new = || RecentReads { newer: empty_filter(self.len()), older: empty_filter(0) };
             self.disk_eviction.reads = is_wanted.then(new);
         }
     }
@@ -73,9 +69,23 @@ impl Store {
         reads.is_some_and(|reads| is_in(&reads.newer) || is_in(&reads.older))
     }
 
-    /// Records that eviction has passed over a key, which makes earlier reads less recent.
-    pub fn note_spared(&mut self) {
-        self.disk_eviction.pass(self.len());
+    /// Records that eviction has passed over a key with this many bytes in the log.
+    pub fn note_spared(&mut self, bytes: u64) {
+        self.disk_eviction.pass(bytes);
+    }
+
+    /// Returns the bytes that were inserted or spared since `age_reads`.
+    pub fn passed_bytes(&self) -> u64 {
+        self.disk_eviction.passed_bytes
+    }
+
+    /// Forgets the reads from before the previous call.
+    pub fn age_reads(&mut self) {
+        let key_count = self.len();
+        if let Some(reads) = &mut self.disk_eviction.reads {
+            reads.older = std::mem::replace(&mut reads.newer, empty_filter(key_count));
+        }
+        self.disk_eviction.passed_bytes = 0;
     }
 
     /// Returns the memory that only the removal of keys can free, in bytes.
@@ -111,15 +121,10 @@ impl DiskEviction {
         }
     }
 
-    /// Counts a key that is inserted or spared, in a store of `key_count` keys.
+    /// Counts a key that is inserted or spared.
     #[inline]
-    pub(super) fn pass(&mut self, key_count: usize) {
-        let Some(reads) = &mut self.reads else { return };
-        reads.passed_count += 1;
-        if key_count <= 2 * reads.passed_count {
-            reads.older = std::mem::replace(&mut reads.newer, empty_filter(key_count));
-            reads.passed_count = 0;
-        }
+    pub(super) fn pass(&mut self, bytes: u64) {
+        self.passed_bytes += bytes;
     }
 }
 
@@ -146,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn a_read_counts_until_eviction_has_passed_over_the_keys() {
+    fn a_read_counts_until_the_reads_have_aged_twice() {
         let (tier, eviction) = (Tier::BackedByLog, Eviction::Lru);
         let options = StoreOptions { tier, memory_bytes_max: 1 << 20, eviction, slot_of: |_| 0 };
         let mut store = Store::new(options);
@@ -156,10 +161,10 @@ mod tests {
             numbers.filter(|number| store.was_read_recently(&number.to_le_bytes())).count()
         };
         (0..1_000_u32).for_each(|number| assert!(store.touch(0, &number.to_le_bytes())));
-        (0..2_000).for_each(|_| store.note_spared());
+        store.age_reads();
         assert_eq!(recent_count(&store, 0..1_000), 1_000);
         assert!(recent_count(&store, 1_000..4_000) < 30);
-        (0..2_000).for_each(|_| store.note_spared());
+        store.age_reads();
         assert_eq!(recent_count(&store, 0..4_000), 0);
     }
 }

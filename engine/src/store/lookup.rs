@@ -42,7 +42,7 @@ impl Store {
     /// Tells the eviction policies of a lookup. Returns whether keys were evicted.
     #[inline]
     pub(super) fn record_lookup(&mut self, Lookup { hash, address }: Lookup) -> bool {
-        self.access_count += 1;
+        self.sharing.note_access();
         self.policy.record_access(hash);
         match address {
             Some(_) => self.disk_eviction.note_read(hash),

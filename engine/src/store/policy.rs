@@ -287,12 +287,25 @@ impl Policy {
         }
     }
 
-    /// Returns the non-empty queue whose oldest item is examined next.
-    pub(super) fn next(&self, sizes: QueueSizes, budget: u64) -> Queue {
-        let young_max = match self.rule {
+    /// Returns the size that Young keeps while Main has items.
+    pub(super) fn young_bytes_max(&self, budget: u64) -> u64 {
+        match self.rule {
             Rule::Fifo | Rule::Lru => 0,
             Rule::Lfu(percent) | Rule::S3Fifo(percent) => share(budget, percent),
-        };
+        }
+    }
+
+    pub(super) fn open_miss_count(&self) -> usize {
+        self.open_miss_count
+    }
+
+    pub(super) fn set_open_miss_count(&mut self, count: usize) {
+        self.open_miss_count = count;
+    }
+
+    /// Returns the non-empty queue whose oldest item is examined next.
+    pub(super) fn next(&self, sizes: QueueSizes, budget: u64) -> Queue {
+        let young_max = self.young_bytes_max(budget);
         let is_main_due = 0 < self.open_miss_count && self.miss_streak < MISS_STREAK_MAX;
         if sizes.main == 0 || young_max < sizes.young && !is_main_due {
             Queue::Young

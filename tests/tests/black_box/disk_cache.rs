@@ -68,6 +68,28 @@ fn a_database_of_the_redis_port_keeps_its_newest_and_its_read_keys() {
     assert!(metrics.contains("evenkeel_keyspace_eviction_age_seconds{keyspace=\"default-3\"}"));
 }
 
+/// The overwritten pages make compaction copy all others before they are evicted.
+#[test]
+#[ignore = "ci"]
+fn a_small_database_keeps_its_read_keys_and_copied_keys_have_an_age() {
+    let temp = TempDir::new();
+    let arguments = ["--disk-cache", "64MiB", "--set", "cluster.shards=2"];
+    let cluster = Cluster::start_with(&temp.path, 1, &arguments);
+    let [pages, sessions] = &mut [(); 2].map(|()| Resp::connect(cluster.redis_port_of(1)).unwrap());
+    check(sessions, "SELECT 2", "OK");
+    write_pages(sessions, 0..40, &[]);
+
+    for first in (10..610).step_by(10) {
+        write_pages(pages, first..first + 10, &[]);
+        (0..2).for_each(|_| write_pages(pages, 0..10, &[]));
+        let replies = sessions.ask_all((0..40).map(|number| format!("STRLEN page:{number}")));
+        assert_eq!(replies, vec![Reply::Integer(PAGE_SIZE as i64); 40], "after page {first}");
+    }
+
+    let metrics = crate::http::get(cluster.http_port_of(1), "/metrics").text();
+    assert!(metrics.contains("evenkeel_keyspace_eviction_age_seconds{keyspace=\"default\"}"));
+}
+
 #[test]
 #[ignore = "ci"]
 fn the_databases_stop_evicting_with_database_0_unless_they_were_altered() {
@@ -148,6 +170,30 @@ fn keys_that_cannot_be_spilled_are_evicted_for_their_memory() {
     check(client, &format!("EXISTS {:04000}", 0), "Integer(0)");
     check(client, &format!("EXISTS {:04000}", 5_999), "Integer(1)");
     assert!(matches!(client.ask("DBSIZE"), Reply::Integer(2_000..4_200)));
+}
+
+#[test]
+#[ignore = "ci"]
+fn caches_that_lack_shared_memory_evict_the_oldest_keys_of_all() {
+    let settings =
+        ["keyspaces.default.when_full=evict", "node.memory_max=128MiB", "cluster.shards=2"];
+    let node = Standalone::start(&settings);
+    let [old, new] = &mut [(); 2].map(|()| node.connect());
+    check(new, "EVENKEEL KEYSPACE CREATE new REPLICATION raft SHARDS 1 WHEN-FULL evict", "OK");
+    check(new, "SELECT new", "OK");
+
+    // The key of a stream is never spilled.
+    let mut add_streams = |numbers: Range<usize>| {
+        for first in numbers.step_by(100) {
+            let commands = (first..first + 100).map(|it| format!("XADD {it:04000} * a 1"));
+            assert!(old.ask_all(commands).iter().all(|it| !matches!(it, Reply::Error(_))));
+        }
+        old.ask(&format!("EXISTS {:04000}", 0))
+    };
+    assert_eq!(add_streams(0..8_000), Reply::Integer(0));
+    assert_eq!(new.ask_all((0..50).map(|it| format!("SET {it} 1"))), vec![ok(); 50]);
+    add_streams(8_000..8_500);
+    check(new, "DBSIZE", "Integer(50)");
 }
 
 #[test]

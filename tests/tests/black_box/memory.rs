@@ -2,10 +2,13 @@
 
 use std::io::Write;
 use std::net::TcpStream;
+use std::ops::Range;
+use std::thread;
+use std::time::Duration;
 
 use crate::binary::{Process, TempDir, incompressible, signal};
 use crate::cluster::{free_ports, wait_until};
-use crate::resp::{Reply, Resp, words};
+use crate::resp::{Reply, Resp, check, words};
 use crate::serve::{serve, wait_until_serving};
 use crate::standalone::Standalone;
 
@@ -224,6 +227,41 @@ fn keyspaces_share_the_memory_limit_by_demand() {
     );
     wait_for_pool();
     assert!(POOL_MIB * 7 / 8 <= used_mib("jobs"));
+}
+
+#[test]
+#[ignore = "ci"]
+fn the_keys_that_were_unused_for_longest_leave_first_in_any_keyspace() {
+    let node = Standalone::start(&["node.memory_max=128MiB", "cluster.shards=2"]);
+    let [pages, sessions] = &mut ["pages", "sessions"].map(|name| {
+        let mut resp = node.connect();
+        check(
+            &mut resp,
+            &format!("EVENKEEL KEYSPACE CREATE {name} REPLICATION local EVICTION lru"),
+            "OK",
+        );
+        check(&mut resp, &format!("SELECT {name}"), "OK");
+        resp
+    });
+    let value = "v".repeat(4_000);
+    let write = |resp: &mut Resp, keys: Range<usize>| {
+        let replies = resp.ask_all(keys.map(|key| format!("SET {key} {value}")));
+        assert!(replies.iter().all(|reply| *reply == ok()));
+    };
+
+    // One page is used far more often than any session. That must not protect the others.
+    for first in (0..7_000).step_by(100) {
+        write(pages, first..first + 100);
+    }
+    thread::sleep(Duration::from_millis(200));
+    for first in (0..4_000).step_by(100) {
+        write(sessions, first..first + 100);
+        pages.ask_all(std::iter::repeat_n("STRLEN 0".to_owned(), 1_000));
+    }
+
+    wait_until("pages are evicted", || matches!(pages.ask("DBSIZE"), Reply::Integer(..5_000)));
+    check(sessions, "DBSIZE", "Integer(4000)");
+    check(pages, "EXISTS 0 6999", "Integer(2)");
 }
 
 /// The small values that stay in use would keep the allocator's pages of their size.

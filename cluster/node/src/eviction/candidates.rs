@@ -35,7 +35,7 @@ pub(super) struct Candidate {
     pub(super) group: u32,
     pub(super) key: Bytes,
     pub(super) version: u64,
-    /// The time of its write, unless compaction has copied it since.
+    /// The time of its write. The log lacks it if compaction has copied the key since.
     pub(super) written_at_ms: Option<u64>,
     pub(super) freed: Freed,
     /// The prefix of the keys of its chunks, if it has any.
@@ -98,7 +98,7 @@ impl<'a> Candidates<'a> {
             if let Some(candidate) = self.queue.pop_front() {
                 let is_stored = candidate.is_stored(&self.storage.store_of(candidate.group));
                 if is_stored && shortage.concerns(keyspace_of(candidate.group)) {
-                    shortage.subtract(&candidate);
+                    shortage.subtract(keyspace_of(candidate.group), candidate.freed);
                     key_bytes += candidate.key.len();
                     taken.push(candidate);
                 }

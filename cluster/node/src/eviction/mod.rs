@@ -4,6 +4,8 @@
 //! | --- | --- |
 //! | `shortage` | how much this node must free |
 //! | `candidates` | reads the oldest keys from the log |
+//! | `read_ages` | how long a read spares a key |
+//! | `write_times` | when a key was written, for the eviction age |
 //! | `requests` | asks the leaders to delete keys, and waits until this node has applied that |
 //!
 //! Every replica looks after its own disk and memory, because it may have less of them than its leader. It names the
@@ -24,8 +26,10 @@ use evenkeel_engine::store::EvictionPolicy;
 use evenkeel_runtime as runtime;
 
 use self::candidates::{Candidate, Candidates};
+use self::read_ages::ReadAges;
 use self::requests::Requests;
 use self::shortage::{Gauge, Level, Shortage};
+use self::write_times::{Mark, WriteTimes};
 use crate::context::{DEFAULT_ID, NodeContext, keyspace_of};
 use crate::placement::Placement;
 use crate::replication::Groups;
@@ -35,8 +39,10 @@ use crate::storage::{Quota, Storage};
 use crate::task::eviction::EvictionRequest;
 
 mod candidates;
+mod read_ages;
 mod requests;
 mod shortage;
+mod write_times;
 
 /// The pause between two checks for a shortage while the log is written, and while it is not.
 const BUSY_PAUSE: Duration = Duration::from_millis(10);
@@ -110,10 +116,17 @@ impl Evictor {
     async fn run(&self, caches: Caches) {
         let mut gauge = Gauge::new(&self.context, &self.storage, &self.quota, &caches);
         let mut candidates = Candidates::new(&self.storage, &caches);
+        let mut read_ages = ReadAges::default();
+        let mut write_times = WriteTimes::default();
         let mut last_durable = self.storage.engine().durable();
         while !self.context.is_stopping() && self.caches() == caches {
             let held_groups = || self.held_groups(&caches);
             let shortage = gauge.measure(self.requests.freed(), || held_groups().len());
+            read_ages.update(&self.storage, &caches, &shortage);
+            write_times.update(runtime::clock::monotonic_us(), || {
+                held_groups().into_iter().map(|group| (group, self.mark_of(group))).collect()
+            });
+
             if let Some(bytes_max) =
                 gauge.capacity_to_report(self.snapshot_receiver.has_lacked_space())
             {
@@ -136,7 +149,8 @@ impl Evictor {
                 runtime::sleep(BUSY_PAUSE).await;
                 continue;
             }
-            let has_gained = self.evict_round(&caches, &mut candidates, shortage).await;
+            let has_gained =
+                self.evict_round(&caches, &mut candidates, &write_times, shortage).await;
             let is_exhausted = candidates.is_exhausted();
             self.quota.eviction().set_exhausted(is_exhausted);
             if !has_gained {
@@ -150,6 +164,7 @@ impl Evictor {
         &self,
         caches: &Caches,
         candidates: &mut Candidates<'_>,
+        write_times: &WriteTimes,
         shortage: Shortage,
     ) -> bool {
         let takes_all = Level::Urgent <= shortage.level || candidates.has_made_futile_pass();
@@ -158,6 +173,11 @@ impl Evictor {
         examined.retain(|candidate| {
             self.is_held(candidate.group) && !self.requests.is_waiting_for(candidate.group)
         });
+        for Candidate { group, version, written_at_ms, .. } in &mut examined {
+            let estimate = || write_times.estimate_ms(*group, *version, self.mark_of(*group));
+            written_at_ms.get_or_insert_with(estimate);
+        }
+
         let mut by_group = BTreeMap::<u32, Vec<&Candidate>>::new();
         for candidate in candidates.select(&examined, takes_all, self.context.wall_ms()) {
             candidate.reload(&mut self.storage.store_of_mut(candidate.group));
@@ -181,7 +201,7 @@ impl Evictor {
         for candidate in &examined {
             let mut store = self.storage.store_of_mut(candidate.group);
             if candidate.is_stored(&store) {
-                store.note_spared();
+                store.note_spared(candidate.freed.bytes);
             } else {
                 evicted_count += 1;
                 self.requests.note_evicted(candidate, &store);
@@ -193,6 +213,11 @@ impl Evictor {
             candidates.note_gain();
         }
         evicted_count != 0
+    }
+
+    fn mark_of(&self, group: u32) -> Mark {
+        let group = self.groups.get(group);
+        Mark { index: group.machine().applied.0, time_ms: group.time_ms() }
     }
 
     /// Tells the leaders how much this node can hold. Its own keys may be too old for it to name victims.

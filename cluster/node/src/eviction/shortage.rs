@@ -12,9 +12,8 @@ use evenkeel_engine::store::Store;
 use evenkeel_runtime::clock::monotonic_us;
 
 use super::Caches;
-use super::candidates::Candidate;
 use super::requests::Freed;
-use crate::context::{NodeContext, keyspace_of};
+use crate::context::NodeContext;
 use crate::storage::{Quota, Storage};
 
 /// How full the caches may be, and how full they are at `Level::Urgent` and `Level::Critical`.
@@ -35,7 +34,11 @@ const FULL_MEMORY_PARTS: u64 = 32;
 pub(super) struct Shortage {
     /// Bytes of the log, from any cache.
     disk_bytes: u64,
-    /// The number of keys, in each keyspace that lacks memory.
+    /// Bytes of the memory pool, from any cache in `pooled_key_sizes`.
+    pool_bytes: u64,
+    /// The mean memory of a key, for each cache that the pool limits.
+    pooled_key_sizes: BTreeMap<KeyspaceId, u64>,
+    /// The number of keys, in each keyspace that lacks memory of its own.
     key_counts: BTreeMap<KeyspaceId, u64>,
     pub(super) level: Level,
 }
@@ -48,6 +51,14 @@ pub(super) enum Level {
     Urgent,
     /// Puts also wait.
     Critical,
+}
+
+/// What is short. The caches that use it evict in one order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Resource {
+    Disk,
+    Pool,
+    MemoryOf(KeyspaceId),
 }
 
 pub(super) struct Gauge<'a> {
@@ -75,22 +86,34 @@ struct Fill {
 
 impl Shortage {
     pub(super) fn is_empty(&self) -> bool {
-        self.disk_bytes == 0 && self.key_counts.is_empty()
+        self.disk_bytes == 0 && self.pool_bytes == 0 && self.key_counts.is_empty()
     }
 
     /// Returns whether evicting from a keyspace helps.
     pub(super) fn concerns(&self, keyspace: KeyspaceId) -> bool {
-        self.disk_bytes != 0 || self.key_counts.contains_key(&keyspace)
+        self.disk_bytes != 0 || self.lacking_memory(keyspace).is_some()
+    }
+
+    /// Returns the memory that a keyspace must evict for.
+    pub(super) fn lacking_memory(&self, keyspace: KeyspaceId) -> Option<Resource> {
+        if self.key_counts.contains_key(&keyspace) {
+            return Some(Resource::MemoryOf(keyspace));
+        }
+        let is_pooled = self.pooled_key_sizes.contains_key(&keyspace);
+        (is_pooled && self.pool_bytes != 0).then_some(Resource::Pool)
     }
 
     /// Counts a key as evicted.
-    pub(super) fn subtract(&mut self, candidate: &Candidate) {
-        self.disk_bytes = self.disk_bytes.saturating_sub(candidate.freed.bytes);
-        let keyspace = keyspace_of(candidate.group);
+    pub(super) fn subtract(&mut self, keyspace: KeyspaceId, freed: Freed) {
+        self.disk_bytes = self.disk_bytes.saturating_sub(freed.bytes);
+
+        let key_size = self.pooled_key_sizes.get(&keyspace).copied().unwrap_or(0);
+        self.pool_bytes = self.pool_bytes.saturating_sub(freed.key_count * key_size);
+
         if let Some(count) = self.key_counts.remove(&keyspace)
-            && candidate.freed.key_count < count
+            && freed.key_count < count
         {
-            self.key_counts.insert(keyspace, count - candidate.freed.key_count);
+            self.key_counts.insert(keyspace, count - freed.key_count);
         }
     }
 }
@@ -133,26 +156,41 @@ impl<'a> Gauge<'a> {
             disk_bytes = disk_bytes.max(2 * self.storage.engine().segment_size());
             shortage.level = shortage.level.max(Level::Urgent);
         }
-        shortage.disk_bytes = disk_bytes.saturating_sub(freed.values().map(|it| it.bytes).sum());
+        shortage.disk_bytes = disk_bytes;
 
+        self.measure_memory(&mut shortage);
+        freed.into_iter().for_each(|(keyspace, freed)| shortage.subtract(keyspace, freed));
+        shortage
+    }
+
+    fn measure_memory(&mut self, shortage: &mut Shortage) {
         let pooled_bytes = self.pooled_key_bytes();
         for &keyspace in self.caches.keys() {
-            let memory = self.memory(keyspace, pooled_bytes);
             let key_count = self.sum(keyspace, |store| store.len() as u64);
-            let share = u128::from(key_count) * u128::from(memory.excess());
-            let mut count = share.div_ceil(u128::from(memory.used.max(1))) as u64;
-            let mut level = if key_count == 0 { Level::Usual } else { memory.level() };
-            // Keys cannot be spilled before a checkpoint, or if too many of them have one hash tag.
             let is_full = self.quota.is_memory_full(keyspace);
-            if self.no_memory.entry(keyspace).or_default().has_lasted(is_full) {
-                count = count.max(key_count.div_ceil(FULL_MEMORY_PARTS));
-                level = level.max(Level::Urgent);
+            let stays_full = self.no_memory.entry(keyspace).or_default().has_lasted(is_full);
+            if key_count == 0 {
+                continue;
             }
-            count = count.saturating_sub(freed.get(&keyspace).map_or(0, |it| it.key_count));
+
+            let memory = self.memory(keyspace, pooled_bytes);
+            let key_size = self.sum(keyspace, Store::bytes_of_keys).div_ceil(key_count).max(1);
+            shortage.level = shortage.level.max(memory.level());
+            let mut count = 0;
+            if self.is_pooled(keyspace) {
+                shortage.pool_bytes = shortage.pool_bytes.max(memory.excess());
+                shortage.pooled_key_sizes.insert(keyspace, key_size);
+            } else {
+                count = memory.excess().div_ceil(key_size);
+            }
+
+            // Keys cannot be spilled before a checkpoint, or if too many of them have one hash tag.
+            if stays_full {
+                count = count.max(key_count.div_ceil(FULL_MEMORY_PARTS));
+                shortage.level = shortage.level.max(Level::Urgent);
+            }
             shortage.key_counts.extend((count != 0).then_some((keyspace, count)));
-            shortage.level = shortage.level.max(level);
         }
-        shortage
     }
 
     /// Returns whether puts are at their limit, even if the caches are below their target.

@@ -1,4 +1,4 @@
-//! Decides how much memory each store may take, and which one evicts next. It is pure.
+//! Decides how much memory each store may take, and which ones evict next. It is pure.
 
 use evenkeel_engine::store::Usage;
 
@@ -14,8 +14,6 @@ const CEILING_PARTS: u64 = 256;
 pub(super) struct Claim {
     pub(super) usage: Usage,
     pub(super) budget: Option<u64>,
-    /// The number of its recent accesses.
-    pub(super) demand: u64,
 }
 
 pub(super) struct Division {
@@ -75,23 +73,28 @@ impl Division {
             && (self.surplus(claim) == 0 || self.pool_bytes / 2 < self.spillable_bytes)
     }
 
-    /// Returns the index of the store that should evict, and how many bytes.
-    pub(super) fn victim(&self) -> Option<(usize, u64)> {
-        if self.excess() == 0 {
-            return None;
-        }
+    /// Returns whether the stores exceed the pool and one of them can evict.
+    pub(super) fn must_evict(&self) -> bool {
+        self.excess() != 0 && self.surplus_bytes != 0
+    }
+
+    /// Returns the indexes of the stores that take turns to evict.
+    pub(super) fn victims(&self) -> Vec<usize> {
         let durable = self.claims.iter().filter(|claim| claim.usage.is_durable);
         let durable_bytes: u64 = durable.map(|claim| claim.usage.evictable_bytes).sum();
         let spares_keys = self.pool_bytes / DURABLE_PARTS < durable_bytes;
-        let candidates =
-            self.claims.iter().enumerate().filter(|(_, claim)| self.surplus(claim) != 0);
-        let (index, claim) = candidates.min_by_key(|(_, claim)| {
+        let rank = |claim: &Claim| {
             let is_spared = spares_keys && !claim.usage.is_durable;
-            let accesses_per_value =
-                (u128::from(claim.demand) << 32) / u128::from(claim.usage.value_count);
-            (is_spared, claim.budget.is_some(), accesses_per_value)
-        })?;
-        Some((index, self.excess().min(self.surplus(claim))))
+            (self.surplus(claim) != 0).then_some((is_spared, claim.budget.is_some()))
+        };
+
+        let Some(first) = self.claims.iter().filter_map(rank).min() else { return Vec::new() };
+        (0..self.claims.len()).filter(|index| rank(&self.claims[*index]) == Some(first)).collect()
+    }
+
+    /// Returns how many bytes a store should evict in its turn.
+    pub(super) fn bytes_to_evict(&self, index: usize) -> u64 {
+        self.excess().min(self.surplus(&self.claims[index]))
     }
 
     /// Returns the bytes that the pool may take from a store.
@@ -106,53 +109,54 @@ mod tests {
 
     const POOL: u64 = 25_600;
 
-    fn cache(bytes: u64, demand: u64) -> Claim {
+    fn cache(bytes: u64) -> Claim {
         let usage =
             Usage { bytes, evictable_bytes: bytes, value_count: bytes / 10, ..Usage::default() };
-        Claim { usage, budget: None, demand }
+        Claim { usage, budget: None }
     }
 
-    fn durable(value_bytes: u64, key_bytes: u64, demand: u64) -> Claim {
-        let mut claim = cache(value_bytes, demand);
+    fn durable(value_bytes: u64, key_bytes: u64) -> Claim {
+        let mut claim = cache(value_bytes);
         claim.usage.bytes += key_bytes;
         claim.usage.spillable_bytes = key_bytes;
         claim.usage.is_durable = true;
         claim
     }
 
-    fn victim(claims: &[Claim]) -> Option<(usize, u64)> {
-        Division::new(POOL, claims.to_vec()).victim()
+    fn victims(claims: &[Claim]) -> Vec<(usize, u64)> {
+        let division = Division::new(POOL, claims.to_vec());
+        let victims = division.victims().into_iter().filter(|_| division.must_evict());
+        victims.map(|index| (index, division.bytes_to_evict(index))).collect()
     }
 
     #[test]
-    fn the_store_with_the_fewest_accesses_per_value_evicts_down_to_its_floor() {
-        assert_eq!(victim(&[cache(20_000, 300), cache(5_600, 0)]), None);
-        assert_eq!(victim(&[cache(20_000, 300), cache(6_000, 100)]), Some((0, 400)));
-        assert_eq!(victim(&[cache(25_000, 300), cache(900, 0)]), Some((1, 100)));
-        assert_eq!(victim(&[cache(25_000, 300), cache(800, 0)]), Some((0, 200)));
+    fn stores_evict_down_to_their_floor() {
+        assert_eq!(victims(&[cache(20_000), cache(5_600)]), []);
+        assert_eq!(victims(&[cache(25_000), cache(900)]), [(0, 300), (1, 100)]);
+        assert_eq!(victims(&[cache(25_000), cache(800)]), [(0, 200)]);
     }
 
     #[test]
     fn values_on_disk_go_before_keys_and_a_store_with_a_budget_evicts_last() {
-        assert_eq!(victim(&[cache(19_000, 0), durable(7_000, 0, 900)]), Some((1, 400)));
-        assert_eq!(victim(&[cache(20_000, 0), durable(6_000, 0, 900)]), Some((0, 400)));
-        let sized = Claim { budget: Some(20_000), ..cache(20_000, 0) };
-        assert_eq!(victim(&[sized, cache(6_000, 900)]), Some((1, 400)));
+        assert_eq!(victims(&[cache(19_000), durable(7_000, 0)]), [(1, 400)]);
+        assert_eq!(victims(&[cache(20_000), durable(6_000, 0)]), [(0, 400), (1, 400)]);
+        let sized = Claim { budget: Some(20_000), ..cache(20_000) };
+        assert_eq!(victims(&[sized, cache(6_000)]), [(1, 400)]);
     }
 
     #[test]
     fn stores_that_cannot_evict_exceed_the_pool_by_little() {
-        let mut claims = vec![durable(0, 0, 0); 16];
+        let mut claims = vec![durable(0, 0); 16];
         for index in 0..claims.len() {
             let ceiling = Division::new(POOL, claims.clone()).ceiling(&claims[index]);
-            claims[index] = durable(0, ceiling, 0);
+            claims[index] = durable(0, ceiling);
         }
         assert!((1..POOL / FLOOR_PARTS).contains(&Division::new(POOL, claims).excess()));
     }
 
     #[test]
     fn a_ceiling_leaves_others_what_they_cannot_give_up() {
-        let (idle, busy, empty) = (durable(800, 4_000, 0), durable(20_000, 500, 9), cache(0, 0));
+        let (idle, busy, empty) = (durable(800, 4_000), durable(20_000, 500), cache(0));
         let division = Division::new(POOL, vec![idle, busy, empty]);
         assert_eq!(division.ceiling(&busy), POOL - 4_800);
         assert_eq!(division.ceiling(&empty), POOL - 4_800 - 1_300);

@@ -2,12 +2,11 @@
 //!
 //! Each store has a *ceiling* in place of its budget: the pool without what the others cannot give up. So a
 //! store that was idle takes a burst or a large value at once, and a task then evicts from the
-//! stores that are used least. `steering` lowers the pool while the rest of the process needs more than its reserve.
+//! stores with the oldest items, in the order of `turns`. `steering` lowers the pool while the rest of the process needs more than its reserve.
 //!
 //! **Invariant.** After `shrink_step`, the stores exceed the pool by at most its slack, unless none can evict.
 
-use std::cell::{Cell, OnceCell, RefCell, RefMut};
-use std::collections::BTreeMap;
+use std::cell::{OnceCell, RefMut};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -26,6 +25,7 @@ use crate::work_memory::Stores;
 mod division;
 mod passes;
 mod steering;
+mod turns;
 
 /// Requests run between two steps of eviction while the excess is below one part in this many of the pool.
 const SLACK_PARTS: u64 = 64;
@@ -35,27 +35,21 @@ const RELOCATION_PAUSE: Duration = Duration::from_millis(1);
 /// A pass does at most this many steps without a pause, which take about 30 ms.
 const URGENT_STEP_COUNT_MAX: usize = 24;
 const IDLE_PAUSE: Duration = Duration::from_millis(50);
-/// The demands are halved whenever one part in this many of the pool has been evicted.
-const HALVING_PARTS: u64 = 4;
-/// They are also halved after this many calls of `tick`, which take about five minutes.
-const HALVING_TICKS: u64 = 6_000;
+/// After this many turns without a pause, keys in use may be evicted, which bounds the time.
+const PATIENT_TURN_COUNT: usize = 16;
 
 #[derive(evenkeel_derive::Tables)]
 pub(crate) struct MemoryPool {
     context: Rc<NodeContext>,
     storage: Rc<Storage>,
     memory_keyspaces: Rc<MemoryKeyspaces>,
-    /// For each store, the number of its accesses that no longer count as demand. `cache` has no id.
-    old_accesses: RefCell<BTreeMap<Option<StoreId>, u64>>,
-    /// The bytes evicted since the last halving. Time counts as if it evicted too.
-    aged_bytes: Cell<u64>,
     steering: OnceCell<Steering>,
 }
 
 /// A store of the pool.
 enum Member {
     Durable(StoreId),
-    InMemory(Option<StoreId>, Rc<LocalCache>),
+    InMemory(Rc<LocalCache>),
 }
 
 impl MemoryPool {
@@ -68,8 +62,6 @@ impl MemoryPool {
             context: Rc::clone(context),
             storage: Rc::clone(storage),
             memory_keyspaces: Rc::clone(memory_keyspaces),
-            old_accesses: RefCell::default(),
-            aged_bytes: Cell::default(),
             steering: OnceCell::new(),
         })
     }
@@ -94,7 +86,6 @@ impl MemoryPool {
     /// Updates the ceilings. Called periodically.
     pub(crate) fn tick(&self) {
         let Some((members, division)) = self.survey() else { return };
-        self.age(&members, &division, division.pool_bytes / HALVING_PARTS / HALVING_TICKS);
         for (member, claim) in members.iter().zip(&division.claims) {
             let mut store = self.store(member);
             store.set_must_spill(division.must_spill(claim));
@@ -102,7 +93,7 @@ impl MemoryPool {
                 Member::Durable(id) => {
                     id.range.is_some() && self.storage.budget_of_ranges(id.keyspace).is_some()
                 }
-                Member::InMemory(_, cache) => {
+                Member::InMemory(cache) => {
                     cache.set_pool_short(division.is_short());
                     false
                 }
@@ -153,7 +144,7 @@ impl MemoryPool {
             last_bytes = after.used_bytes;
 
             let is_claimed = self.context.work_memory().claimed_bytes() != 0;
-            let is_busy = now_us < busy_until_us || after.victim().is_some() || is_claimed;
+            let is_busy = now_us < busy_until_us || after.must_evict() || is_claimed;
             match self.steering.get().map_or(IDLE_PAUSE, |it| it.pause(IDLE_PAUSE)) {
                 _ if passes.is_running() => runtime::sleep(RELOCATION_PAUSE).await,
                 _ if is_busy => runtime::sleep(BUSY_PAUSE).await,
@@ -186,29 +177,54 @@ impl MemoryPool {
 
     /// Evicts a batch if the stores exceed the pool, and more while they exceed its slack.
     fn shrink_step(&self, members: Vec<Member>, mut division: Division) -> Division {
-        let before = division.excess();
-        while let Some((index, bytes)) = division.victim() {
-            let mut store = self.store(&members[index]);
-            let can_evict = store.evict_some(bytes);
-            let mut claims = division.claims;
-            claims[index].usage = store.usage();
-            if !can_evict {
-                claims[index].usage.evictable_bytes = 0;
-            }
-            division = Division::new(division.pool_bytes, claims);
+        let mut turn_count = 0;
+        while division.must_evict() {
+            turn_count += 1;
+            let can_evict =
+                self.evict_turn(&members, &mut division, PATIENT_TURN_COUNT < turn_count);
+            division = Division::new(division.pool_bytes, division.claims);
             if can_evict && division.excess() <= division.pool_bytes / SLACK_PARTS {
                 break;
             }
         }
-        self.age(&members, &division, before.saturating_sub(division.excess()));
         division
+    }
+
+    /// Lets one store evict, and updates the claims. Returns whether it can evict more.
+    fn evict_turn(&self, members: &[Member], division: &mut Division, is_urgent: bool) -> bool {
+        let victims = division.victims();
+        let usages = Vec::from_iter(victims.iter().map(|index| &division.claims[*index].usage));
+        let now_us = runtime::clock::monotonic_us();
+        let turn = turns::next_turn(&usages, now_us).filter(|_| 1 < victims.len());
+
+        if turn.is_some_and(|(_, turn)| turn.miss_count.is_some()) {
+            for &index in &victims {
+                self.store(&members[index]).forget_open_misses();
+                division.claims[index].usage.open_miss_count = 0;
+            }
+        }
+
+        let index = victims[turn.map_or(0, |(position, _)| position)];
+        let bytes = division.bytes_to_evict(index);
+        let mut store = self.store(&members[index]);
+        let can_evict = match turn {
+            Some((_, turn)) => store.evict_in_turn(bytes, turn, is_urgent),
+            None => store.evict_some(bytes),
+        };
+
+        let usage = &mut division.claims[index].usage;
+        *usage = store.usage();
+        if !can_evict {
+            usage.evictable_bytes = 0;
+        }
+        can_evict
     }
 
     /// Returns by how many bytes the stores exceed the pool or `bytes_max`, if one of them can still evict.
     pub(crate) fn avoidable_excess(&self, bytes_max: u64) -> Option<u64> {
         let (_, division) = self.survey()?;
         let division = Division::new(division.pool_bytes.min(bytes_max), division.claims);
-        division.victim().map(|_| division.excess())
+        division.must_evict().then(|| division.excess())
     }
 
     /// Returns the size of the pool while that is less than its setting.
@@ -235,50 +251,32 @@ impl MemoryPool {
         Division::new(steering.allowed_bytes().unwrap_or(pool_bytes), division.claims)
     }
 
-    /// Returns the stores, and their claims in the same order. Returns `None` if the node has no limit.
+    /// Gives the stores the time, and returns them with their claims in the same order. Returns `None` if the node has no limit.
     fn survey(&self) -> Option<(Vec<Member>, Division)> {
         let pool_bytes = self.lowered_bytes().or(self.context.settings().pool_bytes())?;
         let mut members = Vec::from_iter(self.storage.stores().ids().map(Member::Durable));
-        for (id, cache) in self.memory_keyspaces.all() {
-            members.push(Member::InMemory(id.map(StoreId::from), cache));
+        for (_, cache) in self.memory_keyspaces.all() {
+            members.push(Member::InMemory(cache));
         }
+
+        let now_us = runtime::clock::monotonic_us();
         let claim = |member: &Member| {
-            let usage = self.store(member).usage();
             let settings = match member {
                 Member::Durable(id) => self.context.settings().of(id.keyspace),
-                Member::InMemory(_, cache) => cache.settings(),
+                Member::InMemory(cache) => cache.settings(),
             };
-            let old = self.old_accesses.borrow().get(&member.id()).copied().unwrap_or(0);
-            Claim { usage, budget: settings.budget, demand: usage.access_count.saturating_sub(old) }
+            let mut store = self.store(member);
+            store.set_time(now_us);
+            Claim { usage: store.usage(), budget: settings.budget }
         };
         let division = Division::new(pool_bytes, members.iter().map(claim).collect());
         Some((members, division))
     }
 
-    fn age(&self, members: &[Member], division: &Division, bytes: u64) {
-        self.aged_bytes.update(|aged| aged + bytes);
-        if self.aged_bytes.get() < division.pool_bytes / HALVING_PARTS {
-            return;
-        }
-        self.aged_bytes.set(0);
-        let halved =
-            division.claims.iter().map(|claim| claim.usage.access_count - claim.demand / 2);
-        self.old_accesses.replace(members.iter().map(Member::id).zip(halved).collect());
-    }
-
     fn store<'a>(&'a self, member: &'a Member) -> RefMut<'a, Store> {
         match member {
             Member::Durable(id) => self.storage.stores().get_mut(*id),
-            Member::InMemory(_, cache) => cache.store_mut(),
-        }
-    }
-}
-
-impl Member {
-    fn id(&self) -> Option<StoreId> {
-        match self {
-            Member::Durable(id) => Some(*id),
-            Member::InMemory(id, _) => *id,
+            Member::InMemory(cache) => cache.store_mut(),
         }
     }
 }

@@ -79,7 +79,6 @@ const ALLOWANCES: &[(Allowance, &str)] = &[
     // Caches that only a new entry shortens.
     (Fixed(65_536), "Pool.places Pool.by_text Pool.shares Share.sources Firewall.addresses"),
     (PerKeyspace(256), "Calls.recent_writes"),
-    (Fixed(256), "MemoryPool.old_accesses"),
     (PerShard(256), "Locks.released"),
     (PerShard(1_024), "Sessions.sessions"),
     // The backups of the last minute, and their snapshots.
