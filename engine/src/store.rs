@@ -247,8 +247,8 @@ pub struct Store {
     ordered_data_bytes: u64,
     /// See `Store::allow_ordered_spill`.
     may_spill_ordered: bool,
-    /// See `Store::allow_expiring_spill`.
-    may_spill_expiring: bool,
+    /// See `Store::allow_extended_spill`.
+    is_spill_extended: bool,
     /// See `Store::keep_keys_due_by`.
     kept_until_ms: u64,
     disk_eviction: DiskEviction,
@@ -295,7 +295,7 @@ impl Store {
             ordered_index: None,
             ordered_data_bytes: 0,
             may_spill_ordered: false,
-            may_spill_expiring: false,
+            is_spill_extended: false,
             kept_until_ms: 0,
             disk_eviction: DiskEviction::default(),
             hidden: HiddenKeys::default(),
@@ -394,7 +394,7 @@ impl Store {
         self.find_checked(slot, Tag::of(self.hash(key)), key).map(|it| self.found_typed(it))
     }
 
-    /// Returns the type of a key's value, or `STRING` for an absent key. Only strings are spilled.
+    /// Returns the type of a key's value, or `STRING` for an absent or spilled key.
     pub fn value_type(&self, slot: u16, key: &[u8]) -> ValueType {
         let address = self.find(slot, Tag::of(self.hash(key)), key);
         address.map_or(ValueType::STRING, |address| self.header(address).value_type)

@@ -119,10 +119,14 @@ const EMPTY: Chain =
 
 impl Queue {
     /// Returns the queue for a key without its value.
-    pub(super) fn without_value(header: &Header, may_spill_expiring: bool) -> Queue {
-        // The spill table has no space for a type.
-        let may_spill = header.value_type == ValueType::STRING
-            && (header.expires_at_ms == 0 || may_spill_expiring);
+    pub(super) fn without_value(header: &Header, is_spill_extended: bool) -> Queue {
+        let Header { value_type, expires_at_ms, .. } = *header;
+        let may_spill = if is_spill_extended {
+            // The store looks for these keys itself, so they must be in memory.
+            !(value_type.has_chunks() || value_type.is_hidden() || value_type.has_timer())
+        } else {
+            value_type == ValueType::STRING && expires_at_ms == 0
+        };
         if may_spill { Queue::Keys } else { Queue::Volatile }
     }
 

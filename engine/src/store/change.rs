@@ -255,7 +255,7 @@ impl Store {
 
     fn queue_for(&mut self, hash: u64, header: &Header, is_resident: bool) -> Queue {
         if !is_resident {
-            return Queue::without_value(header, self.may_spill_expiring);
+            return Queue::without_value(header, self.is_spill_extended);
         } else if self.spares(header.expires_at_ms) {
             self.policy.admit_spared(self.value_count());
             return Queue::Spared;
@@ -499,7 +499,7 @@ impl Store {
         let mut key = std::mem::take(&mut self.scratch);
         key.clear();
         key.extend_from_slice(self.key(address));
-        let queue = Queue::without_value(&header, self.may_spill_expiring);
+        let queue = Queue::without_value(&header, self.is_spill_extended);
         let new = self.push(queue, &header, &key, None);
         self.scratch = key;
         let found = self.index.replace(slot, tag, address, new);

@@ -87,12 +87,12 @@ impl Store {
         self.may_spill_ordered = true;
     }
 
-    /// Lets an empty store spill keys with an expiry time. The caller must then reload keys with
-    /// `reload_expiring`, and find the expired ones through `due_segments`.
+    /// Lets an empty store spill keys with an expiry time, and those of any type without chunks or a timer. The
+    /// caller must then reload keys with `reload_expiring`, and find the expired ones through `due_segments`.
     #[doc(hidden)]
-    pub fn allow_expiring_spill(&mut self) {
+    pub fn allow_extended_spill(&mut self) {
         assert!(self.is_empty(), "the queue of a key does not change");
-        self.may_spill_expiring = true;
+        self.is_spill_extended = true;
     }
 
     /// Keeps the keys that expire by this time from being spilled, unless they are many.
@@ -112,7 +112,7 @@ impl Store {
     }
 
     /// Examines up to `count_max` keys without values, oldest first, and spills them. Skips keys
-    /// that have a type or, by default, an expiry time, have changed since the last checkpoint, or are in a slot that
+    /// that by default have a type or an expiry time, have changed since the last checkpoint, or are in a slot that
     /// `is_held`. Returns the number spilled.
     pub fn spill(&mut self, count_max: usize, is_held: impl Fn(u16) -> bool) -> usize {
         self.spill_except(count_max, |slot, _| is_held(slot))
@@ -188,7 +188,7 @@ impl Store {
     ) -> bool {
         let pointer = ValuePointer { location, operation };
         let header = Header::new(key, value_size, version, expires_at_ms, pointer);
-        let is_reloaded = self.restore_key(slot, key, &header);
+        let is_reloaded = self.restore_key(slot, key, header);
         if is_reloaded {
             self.evict();
         }
@@ -202,14 +202,14 @@ impl Store {
             if let Entry { slot, key, header: Some(header) } =
                 pages::entry(&mut page, self.slot_of)?
             {
-                self.restore_key(slot, key, &header);
+                self.restore_key(slot, key, header);
             }
         }
         self.evict();
         Some(())
     }
 
-    fn restore_key(&mut self, slot: u16, key: &[u8], header: &Header) -> bool {
+    fn restore_key(&mut self, slot: u16, key: &[u8], mut header: Header) -> bool {
         if self.spill_table.len() == 0 {
             return false;
         }
@@ -220,9 +220,11 @@ impl Store {
                 || planted(Bug::StaleKeyReloaded)
         };
         let Some(address) = self.spilled_addresses(slot, tag).find(is_match) else { return false };
-        self.remove_spilled(slot, address, Some(Live::of(header)));
-        self.segment_usage.add_value(header);
-        let new = self.push(Queue::Keys, header, key, None);
+
+        header.value_type = self.spill_table.value_type(address);
+        self.remove_spilled(slot, address, Some(Live::of(&header)));
+        self.segment_usage.add_value(&header);
+        let new = self.push(Queue::Keys, &header, key, None);
         let found = self.index.replace(slot, tag, address, new);
         assert!(found, "checked above");
         self.add_deadline(slot, tag, header.expires_at_ms);

@@ -4,7 +4,7 @@
 //! ```text
 //! address  39       1        never set in an item's address
 //!          38 … 22  group    ─► segment, its 64 MiB window, operation index, largest record size,
-//!                              whether its keys expire
+//!                              whether its keys expire, their type
 //!          21 …  0  granule  the record starts within these 16 bytes
 //! ```
 //!
@@ -16,6 +16,7 @@ use std::collections::BTreeMap;
 use super::item::{Header, ValuePointer};
 use super::segment_usage::Live;
 use super::spilled_expiries::SpilledExpiries;
+use crate::ValueType;
 use crate::index::ItemAddress;
 use crate::location::{ApproximateLocation, GRANULE_SIZE};
 
@@ -60,13 +61,18 @@ struct GroupKey {
     window: u8,
     class: u8,
     expires: bool,
+    value_type: u8,
 }
 
 impl GroupKey {
-    fn of(ValuePointer { location, operation }: ValuePointer, expires: bool) -> GroupKey {
+    fn of(
+        ValuePointer { location, operation }: ValuePointer,
+        expires: bool,
+        value_type: u8,
+    ) -> GroupKey {
         let window = ((location.offset / GRANULE_SIZE) >> GRANULE_BITS) as u8;
         let class = ((location.size.max(SMALL_SIZE_MAX) - 1).ilog2() / 2) as u8;
-        GroupKey { segment: location.segment, operation, window, class, expires }
+        GroupKey { segment: location.segment, operation, window, class, expires, value_type }
     }
 }
 
@@ -98,7 +104,8 @@ impl SpillTable {
     pub(super) fn put(&mut self, header: &Header) -> Option<ItemAddress> {
         let pointer = header.pointer;
         assert!(GRANULE_SIZE <= pointer.location.size, "at most one value starts in a granule");
-        let group_key = GroupKey::of(pointer, header.expires_at_ms != 0);
+        let group_key =
+            GroupKey::of(pointer, header.expires_at_ms != 0, header.value_type.to_byte());
         let number = self.numbers.get(&group_key).copied().or_else(|| self.open(group_key))?;
         let group = &mut self.groups[number as usize];
         group.size_max = group.size_max.max(pointer.location.size);
@@ -157,12 +164,17 @@ impl SpillTable {
     pub(super) fn has_pointer(&self, address: ItemAddress, pointer: ValuePointer) -> bool {
         let (number, granule) = split(address);
         let group_key = self.groups[number].group_key;
-        granule == granule_of(pointer) && group_key == GroupKey::of(pointer, group_key.expires)
+        granule == granule_of(pointer)
+            && group_key == GroupKey::of(pointer, group_key.expires, group_key.value_type)
     }
 
     /// Returns whether the key at `address` has an expiry time.
     pub(super) fn expires(&self, address: ItemAddress) -> bool {
         self.groups[split(address).0].group_key.expires
+    }
+
+    pub(super) fn value_type(&self, address: ItemAddress) -> ValueType {
+        ValueType::from_byte(self.groups[split(address).0].group_key.value_type)
     }
 
     /// Returns the approximate location of the record, the operation index, and an upper bound on

@@ -29,6 +29,12 @@ fn write_pages(client: &mut Resp, numbers: Range<usize>, options: &[&[u8]]) {
     }
 }
 
+/// Returns a command that creates a large key. That of a hash with an expiring field is never spilled, and
+/// is in memory twice.
+fn add_unspillable(number: usize) -> String {
+    format!("HSETEX {number:04000} EX 3600 FIELDS 1 a 1")
+}
+
 fn count_pages(client: &mut Resp, numbers: Range<usize>) -> usize {
     let replies = client.ask_all(numbers.map(|number| format!("EXISTS page:{number}")));
     replies.iter().filter(|reply| **reply == Reply::Integer(1)).count()
@@ -164,12 +170,12 @@ fn keys_that_cannot_be_spilled_are_evicted_for_their_memory() {
     ]);
     let client = &mut node.connect();
     for first in (0..6_000).step_by(100) {
-        let replies = client.ask_all((first..first + 100).map(|it| format!("SADD {it:04000} 1")));
+        let replies = client.ask_all((first..first + 100).map(add_unspillable));
         assert_eq!(replies, vec![Reply::Integer(1); 100]);
     }
     check(client, &format!("EXISTS {:04000}", 0), "Integer(0)");
     check(client, &format!("EXISTS {:04000}", 5_999), "Integer(1)");
-    assert!(matches!(client.ask("DBSIZE"), Reply::Integer(2_000..4_200)));
+    assert!(matches!(client.ask("DBSIZE"), Reply::Integer(1_000..2_100)));
 }
 
 #[test]
@@ -182,17 +188,16 @@ fn caches_that_lack_shared_memory_evict_the_oldest_keys_of_all() {
     check(new, "EVENKEEL KEYSPACE CREATE new REPLICATION raft SHARDS 1 WHEN-FULL evict", "OK");
     check(new, "SELECT new", "OK");
 
-    // The key of a stream is never spilled.
-    let mut add_streams = |numbers: Range<usize>| {
+    let mut add_hashes = |numbers: Range<usize>| {
         for first in numbers.step_by(100) {
-            let commands = (first..first + 100).map(|it| format!("XADD {it:04000} * a 1"));
+            let commands = (first..first + 100).map(add_unspillable);
             assert!(old.ask_all(commands).iter().all(|it| !matches!(it, Reply::Error(_))));
         }
         old.ask(&format!("EXISTS {:04000}", 0))
     };
-    assert_eq!(add_streams(0..8_000), Reply::Integer(0));
+    assert_eq!(add_hashes(0..8_000), Reply::Integer(0));
     assert_eq!(new.ask_all((0..50).map(|it| format!("SET {it} 1"))), vec![ok(); 50]);
-    add_streams(8_000..8_500);
+    add_hashes(8_000..8_500);
     check(new, "DBSIZE", "Integer(50)");
 }
 
@@ -208,6 +213,29 @@ fn spilled_keys_expire_without_being_read() {
     wait_until("keys are spilled", || !words(client.ask("INFO all")).contains("shelved_keys:0"));
     wait_until("the due keys are deleted", || client.ask("DBSIZE") == Reply::Integer(375));
     assert!(matches!(client.ask(&format!("TTL {:04000}", 0)), Reply::Integer(3_000..3_600)));
+}
+
+#[test]
+#[ignore = "ci"]
+fn small_collections_are_spilled_and_keep_their_types() {
+    const KINDS: [(&str, &str, &str); 4] = [
+        ("HSET", "a 1", "HLEN"),
+        ("RPUSH", "a", "LLEN"),
+        ("SADD", "a", "SCARD"),
+        ("ZADD", "1 a", "ZCARD"),
+    ];
+    let node = Standalone::start(&["keyspaces.default.memory_max=1MiB", "cluster.shards=2"]);
+    let client = &mut node.connect();
+
+    // These keys are larger than the 16 MiB that a keyspace may always have.
+    let mut expect_ones = |command: &dyn Fn(usize) -> String| {
+        for first in (0..5_000).step_by(100) {
+            let replies = client.ask_all((first..first + 100).map(command));
+            assert_eq!(replies, vec![Reply::Integer(1); 100]);
+        }
+    };
+    expect_ones(&|it| format!("{} {it:04000} {}", KINDS[it % 4].0, KINDS[it % 4].1));
+    expect_ones(&|it| format!("{} {it:04000}", KINDS[it % 4].2));
 }
 
 #[test]

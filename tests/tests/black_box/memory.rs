@@ -48,9 +48,11 @@ fn call_with_keys(resp: &mut Resp, command: &str, number: usize, value: Option<&
     resp.call(&arguments).unwrap()
 }
 
-/// Makes the 100 keys sets, which are never spilled. Returns the first error, or `OK`.
-fn add_sets(resp: &mut Resp, number: usize) -> Reply {
-    let add = |key: String| ["SADD", &key, "1"].map(Vec::from).to_vec();
+/// Makes the 100 keys hashes with an expiring field, which are never spilled. Returns the first error, or `OK`.
+fn add_hashes(resp: &mut Resp, number: usize) -> Reply {
+    let add = |key: String| {
+        ["HSETEX", &key, "EX", "3600", "FIELDS", "1", "a", "1"].map(Vec::from).to_vec()
+    };
     let replies = resp.pipeline(&keys(number).map(add).collect::<Vec<_>>()).unwrap();
     replies.into_iter().find(|reply| *reply != Reply::Integer(1)).unwrap_or_else(ok)
 }
@@ -62,18 +64,20 @@ fn add_sets(resp: &mut Resp, number: usize) -> Reply {
 fn keys_beyond_the_memory_limit_are_rejected_until_deletes_free_memory() {
     let temp = TempDir::new();
     let (node, mut resp) = start(&temp, &[("EVENKEEL_KEYSPACES_DEFAULT_MEMORY_MAX", "1 MiB")]);
+    // A hash with an expiring field has its key in memory twice.
+    let batch_bytes = 100 * 2 * KEY_SIZE;
     let mut count = 0;
     let refusal = loop {
-        match add_sets(&mut resp, count) {
+        match add_hashes(&mut resp, count) {
             reply if reply == ok() => count += 1,
             other => break other,
         }
-        assert!(count * 100 * KEY_SIZE < 2 * KEYS_BYTES_MIN, "no write was rejected");
+        assert!(count * batch_bytes < 2 * KEYS_BYTES_MIN, "no write was rejected");
     };
     let Reply::Error(text) = refusal else { panic!("{refusal:?}") };
     assert!(text.starts_with("OOM command not allowed when used memory > 'maxmemory'"), "{text}");
     assert!(text.contains("`keyspaces.default.memory_max`"), "{text}");
-    assert!(KEYS_BYTES_MIN * 8 / 10 < count * 100 * KEY_SIZE, "full after only {count} batches");
+    assert!(KEYS_BYTES_MIN * 8 / 10 < count * batch_bytes, "full after only {count} batches");
     assert_eq!(call_with_keys(&mut resp, "EXISTS", 0, None), Reply::Integer(100));
     for number in 0..count / 4 {
         assert_eq!(call_with_keys(&mut resp, "DEL", number, None), Reply::Integer(100));

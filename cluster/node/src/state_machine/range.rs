@@ -148,7 +148,7 @@ pub(crate) fn read_range(
         }
         examined += 1;
         let Some(now_ms) = time_of(slot) else { return ControlFlow::Continue(()) };
-        // A spilled key is a string.
+        // A spilled key counts as a string until it is reloaded.
         let found = match store.may_be_spilled(slot, key) {
             true => store.peek_unspilled(slot, key).map(|it| (it, store.value_type(slot, key))),
             false => Some(store.peek_typed(slot, key).expect("an ordered key is in the store")),

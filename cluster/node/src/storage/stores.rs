@@ -106,7 +106,7 @@ pub(crate) fn new_store(shards: Shards, memory_bytes_max: u64, eviction: Evictio
     let tier = Tier::BackedByLog;
     let mut store =
         Store::new(StoreOptions { tier, memory_bytes_max, eviction, slot_of: slots::slot });
-    store.allow_expiring_spill();
+    store.allow_extended_spill();
     if shards.are_ranges() {
         store.enable_ordered_index();
         store.allow_ordered_spill();

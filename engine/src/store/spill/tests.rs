@@ -1,4 +1,5 @@
 use super::*;
+use crate::ValueType;
 use crate::index::TWO_TAGS_MASK;
 use crate::store::{Allowance, Eviction, SLOT_COUNT, StoreOptions, Tier};
 
@@ -208,7 +209,7 @@ fn keys_are_not_spilled_while_they_leave_half_to_values() {
 /// Returns a store whose `count` spilled keys expire at 1,000 ms plus their number.
 fn spilled_with_expiry(count: u32) -> Keys {
     let mut keys = Keys::new(0);
-    keys.store.allow_expiring_spill();
+    keys.store.allow_extended_spill();
     for number in 0..count {
         let (key, at_ms) = (number.to_string().into_bytes(), 1_000 + u64::from(number));
         keys.store.put_pointer(slot_of(&key), &key, 1_000, 7, at_ms, pointer(number));
@@ -235,6 +236,31 @@ fn a_spilled_key_leaves_the_expiry_index_and_returns_with_its_expiry_time() {
     assert_eq!(keys.spill(), 50);
     keys.store.clear_slots(ALL);
     assert_eq!((keys.store.volatile_len(), keys.store.due_segments(u64::MAX).count()), (0, 0));
+}
+
+#[test]
+fn a_spilled_key_returns_with_its_type_and_only_plain_types_are_spilled() {
+    let plain = [1, 2, 5].map(ValueType::from_byte);
+    let kept = [plain[0].with_chunks(true), ValueType::WITH_TIMER, ValueType::CHUNK];
+    let mut keys = Keys::new(0);
+    keys.store.allow_extended_spill();
+    for (number, value_type) in (0..).zip(plain.into_iter().chain(kept)) {
+        let key = [number as u8];
+        keys.store.put_typed(
+            slot_of(&key),
+            &key,
+            (&[0; 8], value_type),
+            7,
+            0,
+            Some(pointer(number)),
+        );
+    }
+    keys.checkpoint();
+    assert_eq!(keys.spill(), plain.len());
+
+    assert!(keys.store.reload(slot_of(&[0]), &[0], 8, 7, pointer(0)));
+    keys.pages.iter().for_each(|page| keys.store.reload_page(page).unwrap());
+    assert_eq!([0, 1, 2].map(|key| keys.store.value_type(slot_of(&[key]), &[key])), plain);
 }
 
 #[test]
