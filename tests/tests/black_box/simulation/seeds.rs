@@ -40,14 +40,22 @@ fn every_replication_mode_survives_random_faults() {
 #[ignore = "ci"]
 fn small_seeds_pass_in_every_mode_and_pair_their_faults_with_probes() {
     check_all(&MODES, |mode| {
-        let runs = ["1", "2"].map(|seed| run(&[seed, "--mode", mode, "--story"]));
-        if let Some((_, text)) = runs.iter().find(|(is_ok, _)| !is_ok) {
-            return Err(text.clone());
+        // Whether a seed reaches one of its probes is chance, and each new probe changes the plans.
+        let mut has_pair = false;
+        for seed in 1..=8 {
+            let (is_ok, text) = run(&[&seed.to_string(), "--mode", mode, "--story"]);
+            if !is_ok {
+                return Err(text);
+            }
+            assert_eq!(value(&text, "scenario"), "small");
+            assert!(text.contains("\nfeature: "));
+
+            has_pair |= text.contains("\npairs: ");
+            if has_pair && 2 <= seed {
+                return Ok(());
+            }
         }
-        assert!(runs.iter().all(|(_, text)| value(text, "scenario") == "small"));
-        assert!(runs.iter().all(|(_, text)| text.contains("\nfeature: ")));
-        let has_pair = runs.iter().any(|(_, text)| text.contains("\npairs: "));
-        has_pair.then_some(()).ok_or(format!("no fault in {mode} has followed a probe"))
+        Err(format!("no fault in {mode} has followed a probe"))
     });
 }
 
