@@ -21,6 +21,7 @@ mod container;
 mod load;
 
 const NODE_COUNT: u16 = 3;
+const OVERTIME: Duration = Duration::from_secs(60);
 const PHASE_TIME: Duration = Duration::from_secs(4);
 /// Each client picks its rounds from one of these lists. The last one makes backups.
 const CLIENTS: [&[(&str, Round)]; 10] = [
@@ -133,8 +134,11 @@ impl Trial {
         found.map(|(_, count)| count).sum()
     }
 
+    /// On a slow machine, a short trial goes on until it has had some ordinary rounds.
     fn is_running(&self) -> bool {
-        self.start.elapsed() < self.duration && !self.is_over.load(Ordering::Relaxed)
+        let elapsed = self.start.elapsed();
+        let is_short = || elapsed < self.duration + OVERTIME && self.count("values", "OK") < 3;
+        (elapsed < self.duration || is_short()) && !self.is_over.load(Ordering::Relaxed)
     }
 
     fn record(&self, kind: &'static str, outcome: &str) {
