@@ -23,6 +23,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(2);
 const WAIT_US_MAX: u64 = 1_500_000;
 /// Work that holds no more than this goes on in an exhausted process.
 const HELD_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// `may_keep` measures the process once for this many bytes.
+const UNMEASURED_BYTES_MAX: usize = 1024 * 1024;
 
 #[derive(Default, evenkeel_derive::Tables)]
 pub(crate) struct WorkMemory {
@@ -30,6 +32,8 @@ pub(crate) struct WorkMemory {
     stores: Cell<Stores>,
     /// The latest measurement of the process.
     charged_bytes: Cell<u64>,
+    /// What `may_keep` has been asked for since it last measured.
+    unmeasured_bytes: Cell<usize>,
     reserved_bytes: Cell<u64>,
     /// What the pool is making room for.
     wanted_bytes: Cell<u64>,
@@ -114,6 +118,16 @@ impl WorkMemory {
             fits()
         };
         fits() || self.process.get().is_some_and(fits_after_release)
+    }
+
+    /// Returns whether the process can keep `bytes` that have arrived without a reservation, and can be had again.
+    pub(crate) fn may_keep(&self, bytes: usize) -> bool {
+        self.unmeasured_bytes.update(|unmeasured| unmeasured + bytes);
+        if UNMEASURED_BYTES_MAX <= self.unmeasured_bytes.get() {
+            self.unmeasured_bytes.set(0);
+            self.measure();
+        }
+        bytes as u64 <= self.free_bytes()
     }
 
     /// Waits for `bytes`. Returns `None` if they cannot be had.
@@ -279,6 +293,19 @@ pub(crate) mod tests {
             memory.measure();
             assert!(memory.must_stop(80 << 20) && !memory.must_stop(1 << 20));
         });
+    }
+
+    #[test]
+    fn replies_that_pile_up_are_noticed_without_the_pool() {
+        let memory = WorkMemory::default();
+        let outside = Rc::new(Outside::default());
+        memory.set_process(Rc::<Outside>::clone(&outside));
+
+        while memory.may_keep(100_000) {
+            outside.0.update(|bytes| bytes + 100_000);
+            assert!(outside.0.get() < CEILING + 2 * MIB);
+        }
+        assert!(CEILING - MIB < outside.0.get());
     }
 
     #[test]

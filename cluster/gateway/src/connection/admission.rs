@@ -81,14 +81,13 @@ impl<S: Service> Connection<S> {
         self.count_large_request(needed);
     }
 
-    /// Returns whether the client is not reading replies that were larger than estimated, while the process has no
-    /// memory for them. The periodic check would come too late, because they arrive as fast as peers can send.
+    /// Returns whether the process has no memory for replies that were larger than estimated and cannot be sent
+    /// yet. The periodic check would come too late, because they arrive as fast as peers can send.
     #[cold]
     pub(super) fn must_free_output(&self) -> bool {
         let own_bytes = self.counted_output.get();
         let others_bytes = self.shared.metrics.output_bytes.get() - own_bytes;
-        self.client.stalled_us.get() != 0
-            && self.shared.limits().replies_total_max() < others_bytes as usize
+        self.shared.limits().replies_total_max() < others_bytes as usize
             && self.shared.service.node().is_some_and(|node| !node.has_memory_for(own_bytes))
     }
 

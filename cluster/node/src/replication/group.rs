@@ -333,6 +333,12 @@ impl Group {
         self.installing
     }
 
+    /// Whether this replica has yet to get the keys of its shard.
+    pub(crate) fn awaits_keys(&self) -> bool {
+        let is_empty = self.machine.applied == LogIndex(0) && !self.is_leader();
+        is_empty || self.installing || self.is_missing_accepted_entries()
+    }
+
     pub(crate) fn begin_install(&mut self) {
         self.installing = true;
     }

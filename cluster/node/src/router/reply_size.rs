@@ -12,6 +12,7 @@ use crate::command::{AllKeys, Invocation, Statement};
 use crate::context::{NodeContext, Shards, keyspace_of};
 use crate::evaluation::REPLY_SIZE_MAX;
 use crate::placement::{Placement, Route};
+use crate::replication::Groups;
 use crate::state_machine::{PAGE_SIZE_MAX, string_size};
 use crate::storage::Storage;
 use crate::task::{Request, Task};
@@ -23,6 +24,7 @@ pub(crate) struct ReplySizes {
     context: Rc<NodeContext>,
     storage: Rc<Storage>,
     placement: Rc<Placement>,
+    groups: Rc<Groups>,
     cache: Rc<LocalCache>,
 }
 
@@ -31,12 +33,14 @@ impl ReplySizes {
         context: &Rc<NodeContext>,
         storage: &Rc<Storage>,
         placement: &Rc<Placement>,
+        groups: &Rc<Groups>,
         cache: &Rc<LocalCache>,
     ) -> Rc<ReplySizes> {
         Rc::new(ReplySizes {
             context: Rc::clone(context),
             storage: Rc::clone(storage),
             placement: Rc::clone(placement),
+            groups: Rc::clone(groups),
             cache: Rc::clone(cache),
         })
     }
@@ -123,7 +127,12 @@ impl ReplySizes {
             store.spilled_at(slot, store.rank(key)).map(|spilled| spilled.value_size_max).max()
         });
         let found = found.map(|size| size as usize);
-        found.or_else(|| self.placement.is_voter(shards.group_of(slot)).then_some(0))
+        found.or_else(|| self.has_replica(shards.group_of(slot)).then_some(0))
+    }
+
+    /// A voter that waits for its copy of the shard cannot tell that a key does not exist.
+    fn has_replica(&self, number: u32) -> bool {
+        self.placement.is_voter(number) && !self.groups.get(number).awaits_keys()
     }
 }
 

@@ -116,7 +116,7 @@ pub(super) fn assemble(
     let compactor = Compactor::new(&context, &storage, &quota, &snapshot_receiver, &checkpointer);
     let scrubber = Scrubber::new(&context, &storage, &spill, &fetcher);
     let local = LocalExecutor::new(&context, &storage, &groups, &leader, &fetcher, &backups);
-    let reply_sizes = ReplySizes::new(&context, &storage, &placement, &cache);
+    let reply_sizes = ReplySizes::new(&context, &storage, &placement, &groups, &cache);
     let forward_server = ForwardServer::new(&context, &peers, &groups, &local, &reply_sizes);
     let client = GroupClient::new(
         &context,

@@ -40,6 +40,16 @@ impl Groups {
             || memory.has_room(COPY_COUNT * entry_size as u64 + unapplied_bytes, 0)
     }
 
+    /// Returns whether the process can hold a leader's entries. Those for a replica that catches up arrive faster
+    /// than the memory pool measures.
+    fn has_memory_to_accept(&self, payloads: &[Payload]) -> bool {
+        let memory = self.context.work_memory();
+        let size = || payloads.iter().map(payload_size).sum();
+        !memory.has_limit()
+            || memory.may_keep(size())
+            || self.storage.engine().pending_bytes() as u64 <= UNCHECKED_BYTES_MAX
+    }
+
     /// Passes a peer's message to a group, without the entries that the log has no space for.
     pub(crate) fn receive(
         self: &Rc<Self>,
@@ -49,6 +59,9 @@ impl Groups {
         terms: Terms,
     ) {
         if let Message::Accept { ballot, after, payloads, .. } = &mut message {
+            if !self.has_memory_to_accept(payloads) {
+                payloads.clear();
+            }
             self.trim_to_free_space(number, *ballot, after.next(), payloads);
         }
         if let Message::Promise { accepted, .. } = &message

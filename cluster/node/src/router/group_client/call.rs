@@ -51,6 +51,9 @@ const LEADER_PROBE_INTERVAL: usize = 8;
 /// Pause while another request is opening the session.
 const SESSION_PAUSE: Duration = Duration::from_millis(2);
 
+/// A smaller reply is held back for the earlier reads of its pipeline even if memory is short.
+const DROPPED_REPLY_SIZE_MIN: usize = 4096;
+
 /// A request in progress, with its retry state.
 ///
 /// The request id of a write is released however the loop ends: with a reply, by timeout, or by
@@ -64,6 +67,8 @@ pub(crate) struct GroupCall {
     /// An attempt for the next iteration to continue from: the one made by `try_now`, or a reply
     /// that waits for earlier reads.
     pending_attempt: Option<(Attempt, ReadVersions)>,
+    /// There was no memory to hold a reply back, so the next attempt waits for the earlier reads.
+    has_dropped_reply: bool,
     /// An earlier attempt may have reached a log under the current request id, so the outcome may
     /// be unknown.
     may_be_logged: bool,
@@ -96,6 +101,7 @@ impl GroupCall {
             request,
             is_write,
             pending_attempt: None,
+            has_dropped_reply: false,
             may_be_logged: false,
             leader_hint,
             attempt_count: 0,
@@ -445,8 +451,16 @@ impl GroupCall {
     }
 
     /// Buffers a reply until the earlier reads have finished, unless the read is retried at once.
+    ///
+    /// The gateway has counted only its estimate, which is too low if the local replica lags.
     fn buffer_reply(&mut self, reply: Reply) {
-        if !self.position.retries_early() {
+        let size = saved_replies::size_of(&reply);
+        let may_keep = || self.client.context.work_memory().may_keep(size);
+        let has_memory = (size < DROPPED_REPLY_SIZE_MIN || may_keep())
+            && !buggify_sometimes(BuggifyPoint::AnswerLost, "reply-dropped");
+        if !self.is_write && !has_memory {
+            self.has_dropped_reply = true;
+        } else if !self.position.retries_early() {
             self.pending_attempt = Some((Attempt::Answered(reply), ReadVersions::NotNeeded));
         }
     }
@@ -469,7 +483,7 @@ impl ShardCall for GroupCall {
 
     /// Tries as the leader, and then as a follower if the client allows that.
     async fn try_local(&mut self, deadline: &Deadline) -> Option<Next> {
-        if self.has_reply() {
+        if std::mem::take(&mut self.has_dropped_reply) || self.has_reply() {
             if let Some(earlier) = self.position.wait_for_earlier_reads() {
                 let _woken = earlier.await;
             }
