@@ -25,6 +25,9 @@ const WAIT_US_MAX: u64 = 1_500_000;
 const HELD_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// `may_keep` measures the process once for this many bytes.
 const UNMEASURED_BYTES_MAX: usize = 1024 * 1024;
+/// Waiting replies may take one part in this many of the ceiling, and more while one in `AMPLE_PARTS` is free.
+const REPLY_PARTS: u64 = 16;
+const AMPLE_PARTS: u64 = 4;
 
 #[derive(Default, evenkeel_derive::Tables)]
 pub(crate) struct WorkMemory {
@@ -34,6 +37,8 @@ pub(crate) struct WorkMemory {
     charged_bytes: Cell<u64>,
     /// What `may_keep` has been asked for since it last measured.
     unmeasured_bytes: Cell<usize>,
+    /// The sum over all `WaitingReply`s.
+    reply_bytes: Cell<u64>,
     reserved_bytes: Cell<u64>,
     /// What the pool is making room for.
     wanted_bytes: Cell<u64>,
@@ -54,6 +59,12 @@ pub(crate) struct Stores {
 /// Memory that other work cannot take until this value is dropped.
 #[derive(evenkeel_derive::Tables)]
 pub(crate) struct Reservation {
+    memory: Rc<WorkMemory>,
+    bytes: u64,
+}
+
+/// Counts a reply that waits for the earlier ones of its pipeline, until it is dropped.
+pub(crate) struct WaitingReply {
     memory: Rc<WorkMemory>,
     bytes: u64,
 }
@@ -130,6 +141,19 @@ impl WorkMemory {
         bytes as u64 <= self.free_bytes()
     }
 
+    /// Returns `None` if a reply of this size should be dropped, and read again when it is needed.
+    pub(crate) fn keep_reply(self: &Rc<Self>, size: usize) -> Option<WaitingReply> {
+        let bytes = size as u64;
+        let is_within_share = self.reply_bytes.get() + bytes <= self.ceiling_bytes() / REPLY_PARTS;
+        let is_ample = || self.ceiling_bytes() / AMPLE_PARTS <= self.free_bytes();
+        if !self.may_keep(size) || !is_within_share && !is_ample() {
+            return None;
+        }
+
+        self.reply_bytes.update(|total| total + bytes);
+        Some(WaitingReply { memory: Rc::clone(self), bytes })
+    }
+
     /// Waits for `bytes`. Returns `None` if they cannot be had.
     pub(crate) async fn reserve(self: &Rc<Self>, bytes: usize) -> Option<Reservation> {
         self.reserve_within(bytes as u64..=bytes as u64, 0).await
@@ -198,6 +222,12 @@ impl Reservation {
 impl Drop for Reservation {
     fn drop(&mut self) {
         self.spend(usize::MAX);
+    }
+}
+
+impl Drop for WaitingReply {
+    fn drop(&mut self) {
+        self.memory.reply_bytes.update(|total| total - self.bytes);
     }
 }
 
@@ -296,7 +326,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn replies_that_pile_up_are_noticed_without_the_pool() {
+    fn data_that_piles_up_is_noticed_without_the_pool() {
         let memory = WorkMemory::default();
         let outside = Rc::new(Outside::default());
         memory.set_process(Rc::<Outside>::clone(&outside));
@@ -306,6 +336,19 @@ pub(crate) mod tests {
             assert!(outside.0.get() < CEILING + 2 * MIB);
         }
         assert!(CEILING - MIB < outside.0.get());
+    }
+
+    #[test]
+    fn waiting_replies_exceed_their_share_only_in_ample_memory() {
+        let memory = Rc::new(WorkMemory::default());
+        let outside = Rc::new(Outside::default());
+        memory.set_process(Rc::<Outside>::clone(&outside));
+        let count_kept = |outside_mib| {
+            outside.0.set(outside_mib * MIB);
+            Vec::from_iter((0..20).map_while(|_| memory.keep_reply(1 << 20))).len()
+        };
+
+        assert_eq!([50, 80, 100, 80].map(count_kept), [20, 6, 0, 6]);
     }
 
     #[test]

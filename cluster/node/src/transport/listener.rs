@@ -56,6 +56,9 @@ pub(crate) const READ_BYTES: usize = 64 * 1024;
 /// Minimum free space in the buffer before a read, in bytes.
 const READ_BYTES_MIN: usize = 8 * 1024;
 
+/// An empty read buffer that large frames have grown to this size is freed.
+const FREED_BYTES_MIN: usize = 6 * 1024 * 1024;
+
 /// Size of the duplicate window in words of 64 request ids. It covers more requests than two
 /// consecutive frames hold.
 const WINDOW_WORDS: usize = 64;
@@ -524,7 +527,9 @@ async fn read_frame(
         // allocating for each read. Rewind if possible, because its start is likely still in the
         // CPU cache.
         let is_rewound = buffer.is_empty() && buffer.try_reclaim(READ_BYTES);
-        if !is_rewound && buffer.capacity() - buffer.len() < READ_BYTES_MIN {
+        if is_rewound && buffer.try_reclaim(FREED_BYTES_MIN) {
+            *buffer = BytesMut::with_capacity(READ_BYTES);
+        } else if !is_rewound && buffer.capacity() - buffer.len() < READ_BYTES_MIN {
             buffer.reserve(READ_BYTES);
         }
         if reader.read(buffer).await.map_err(|error| error.to_string())? == 0 {

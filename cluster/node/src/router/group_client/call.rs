@@ -36,6 +36,7 @@ use crate::state_machine::Outcome;
 use crate::task::step::conflict;
 use crate::task::{Request, Task, Unserved, is_capacity_error, value_lost};
 use crate::transport::ForwardResult;
+use crate::work_memory::WaitingReply;
 
 mod cold_get;
 mod position;
@@ -67,6 +68,8 @@ pub(crate) struct GroupCall {
     /// An attempt for the next iteration to continue from: the one made by `try_now`, or a reply
     /// that waits for earlier reads.
     pending_attempt: Option<(Attempt, ReadVersions)>,
+    /// Counts a large reply in `pending_attempt`.
+    kept_reply: Option<WaitingReply>,
     /// There was no memory to hold a reply back, so the next attempt waits for the earlier reads.
     has_dropped_reply: bool,
     /// An earlier attempt may have reached a log under the current request id, so the outcome may
@@ -101,6 +104,7 @@ impl GroupCall {
             request,
             is_write,
             pending_attempt: None,
+            kept_reply: None,
             has_dropped_reply: false,
             may_be_logged: false,
             leader_hint,
@@ -188,6 +192,7 @@ impl GroupCall {
                 self.release_request_id();
                 Some(reply)
             }
+            Attempt::Answered(reply) if !self.may_keep(&reply) => None,
             attempt => {
                 self.position
                     .set_logged(matches!(attempt, Attempt::Proposed { is_final: true, .. }));
@@ -302,6 +307,7 @@ impl GroupCall {
     /// Completes the pending attempt, or a new one, as the leader.
     async fn lead(&mut self, deadline: &Deadline) -> Result<Reply, Unserved> {
         self.attempt_count += 1;
+        self.kept_reply = None;
         self.request.is_retry = self.is_write && self.may_be_logged;
         let (attempt, read_versions) = self.pending_attempt.take().unwrap_or_else(|| {
             let attempt = self.attempt();
@@ -450,19 +456,27 @@ impl GroupCall {
         self.may_be_logged.then(|| timed_out(true))
     }
 
-    /// Buffers a reply until the earlier reads have finished, unless the read is retried at once.
-    ///
-    /// The gateway has counted only its estimate, which is too low if the local replica lags.
+    /// Buffers a reply until the earlier reads have finished, unless the read is retried.
     fn buffer_reply(&mut self, reply: Reply) {
-        let size = saved_replies::size_of(&reply);
-        let may_keep = || self.client.context.work_memory().may_keep(size);
-        let has_memory = (size < DROPPED_REPLY_SIZE_MIN || may_keep())
-            && !buggify_sometimes(BuggifyPoint::AnswerLost, "reply-dropped");
-        if !self.is_write && !has_memory {
-            self.has_dropped_reply = true;
-        } else if !self.position.retries_early() {
+        if !self.position.retries_early() && self.may_keep(&reply) {
             self.pending_attempt = Some((Attempt::Answered(reply), ReadVersions::NotNeeded));
         }
+    }
+
+    /// Returns whether there is memory to buffer a reply. If not, the next attempt waits for the earlier reads.
+    ///
+    /// The gateway has counted only its estimate, which is too low if the local replica was behind.
+    fn may_keep(&mut self, reply: &Reply) -> bool {
+        let size = saved_replies::size_of(reply);
+        let is_forced = buggify_sometimes(BuggifyPoint::AnswerLost, "reply-dropped");
+        if self.is_write || size < DROPPED_REPLY_SIZE_MIN && !is_forced {
+            return true;
+        }
+
+        self.kept_reply = None;
+        self.kept_reply = self.client.context.work_memory().keep_reply(size).filter(|_| !is_forced);
+        self.has_dropped_reply = self.kept_reply.is_none();
+        !self.has_dropped_reply
     }
 }
 

@@ -1,5 +1,6 @@
 //! The tasks that dial the peers, write the queued frames and keep idle connections alive.
 
+use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::net::SocketAddr;
 use std::pin::pin;
@@ -41,6 +42,9 @@ const IDLE_TICKS_MAX: u64 = 3;
 
 /// Maximum approximate size of a frame of consensus messages, unless one message is larger.
 const BATCH_BYTES: usize = 2 * 1024 * 1024;
+
+/// A larger write buffer is freed instead of reused.
+const RETAINED_BYTES_MAX: usize = 2 * BATCH_BYTES;
 
 /// Further pause before an on-demand link dials a silent peer again. Every member may be doing so.
 const ON_DEMAND_REDIAL_PAUSE: Duration = Duration::from_millis(500);
@@ -247,6 +251,7 @@ async fn write_link(
     }
     fill_probes(peers, link, &mut bytes);
     let since = link.connected_at_us.get();
+    let mut unencoded = VecDeque::new();
     let mut has_traffic = true; // Whether `bytes` holds more than `fill_probes` adds.
     loop {
         while !bytes.is_empty() {
@@ -255,11 +260,16 @@ async fn write_link(
             if has_traffic {
                 link.idle_ticks.set(0);
             }
+            if RETAINED_BYTES_MAX < bytes.capacity() {
+                bytes = BytesMut::new();
+            }
             link.check_connected()?;
-            if link.is_replaced.get() || peers.security.is_outdated(channel) {
+            if unencoded.is_empty()
+                && (link.is_replaced.get() || peers.security.is_outdated(channel))
+            {
                 return Ok(());
             }
-            fill(peers, link, &mut bytes);
+            fill(peers, link, &mut unencoded, &mut bytes);
             has_traffic = !bytes.is_empty();
             fill_probes(peers, link, &mut bytes);
         }
@@ -275,7 +285,7 @@ async fn write_link(
         if link.is_replaced.get() || link.is_on_demand() && peers.security.is_outdated(channel) {
             return Ok(());
         }
-        fill(peers, link, &mut bytes);
+        fill(peers, link, &mut unencoded, &mut bytes);
         if IDLE_TICKS_MAX <= link.idle_ticks.get() && bytes.is_empty() {
             // Keepalive: a node with nothing to send, such as one without replicas, must still
             // appear alive.
@@ -286,20 +296,45 @@ async fn write_link(
     }
 }
 
-/// Encodes all queued consensus messages and one batch of the other frames.
-fn fill(peers: &Peers, link: &Link, bytes: &mut BytesMut) {
+/// Encodes one frame of consensus messages, and after the last of those that were queued together, one batch of the
+/// other frames. The messages in `unencoded` share their entries with the core, so they take little memory.
+fn fill(peers: &Peers, link: &Link, unencoded: &mut VecDeque<Outgoing>, bytes: &mut BytesMut) {
     let mut send_queue = link.send_queue.borrow_mut();
-    if send_queue.is_empty() {
+    if send_queue.is_empty() && unencoded.is_empty() {
         return;
     }
-    let messages = send_queue.take_messages();
+
+    *unencoded = match unencoded.is_empty() {
+        true => encode_messages(peers, link, send_queue.take_messages(), bytes),
+        false => encode_messages(peers, link, std::mem::take(unencoded).into_iter(), bytes),
+    };
+    if !unencoded.is_empty() {
+        return;
+    }
+
+    if 0 < send_queue.reply_bytes() {
+        link.space_freed.notify_one();
+    }
+    send_queue.take_batch(bytes);
+}
+
+/// Encodes the messages that fit in one frame, and returns the others.
+fn encode_messages(
+    peers: &Peers,
+    link: &Link,
+    mut messages: impl Iterator<Item = Outgoing>,
+    bytes: &mut BytesMut,
+) -> VecDeque<Outgoing> {
     let mut frame = peers.envelopes.take();
     let mut batch_bytes = 0;
-    for Outgoing { group, to, message, terms, size } in messages {
-        if BATCH_BYTES < batch_bytes + size {
-            close_batch(peers, link, &mut frame, bytes);
-            batch_bytes = 0;
+    let mut rest = VecDeque::new();
+    while let Some(outgoing) = messages.next() {
+        if batch_bytes != 0 && BATCH_BYTES < batch_bytes + outgoing.size {
+            rest = std::iter::once(outgoing).chain(messages).collect();
+            break;
         }
+
+        let Outgoing { group, to, message, terms, size } = outgoing;
         batch_bytes += size;
         frame.terms.extend(codec::terms_to_wire(frame.batch.messages.len(), terms));
         frame.batch.messages.push(Envelope {
@@ -309,12 +344,10 @@ fn fill(peers: &Peers, link: &Link, bytes: &mut BytesMut) {
             message: Some(codec::to_wire(message)),
         });
     }
+
     close_batch(peers, link, &mut frame, bytes);
     peers.envelopes.set(frame);
-    if 0 < send_queue.reply_bytes() {
-        link.space_freed.notify_one();
-    }
-    send_queue.take_batch(bytes);
+    rest
 }
 
 fn fill_probes(peers: &Peers, link: &Link, bytes: &mut BytesMut) {

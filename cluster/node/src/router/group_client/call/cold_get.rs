@@ -36,8 +36,10 @@ impl GroupCall {
         if let Some(cold) = cold
             && let Some(value) = cold.finish(&self.client.storage, timeouts, limit).await
         {
-            self.pending_attempt =
-                Some((Attempt::Answered(Reply::Bulk(value)), ReadVersions::NotNeeded));
+            let reply = Reply::Bulk(value);
+            if !self.position.has_earlier_reads() || self.may_keep(&reply) {
+                self.pending_attempt = Some((Attempt::Answered(reply), ReadVersions::NotNeeded));
+            }
         }
         if self.has_reply() {
             if let Some(earlier) = self.position.wait_for_earlier_reads() {
