@@ -122,6 +122,12 @@ planted_bugs! {
     /// The id of a new entry of a stream ignores the last one.
     StreamIdFromClock => "node/stream-id-from-clock",
 
+    // Live copies
+    /// A key that is deleted after it was sent stays in the copy.
+    CopyMissesDeletes => "node/copy-misses-deletes",
+    /// A replica follows its leader before a checkpoint has recorded its copy.
+    CopyBeforeCheckpoint => "node/copy-before-checkpoint",
+
     // Scripts
     /// A script that was stopped keeps its writes.
     StoppedScriptWrites => "node/stopped-script-writes",

@@ -360,6 +360,12 @@ impl Store {
         target
     }
 
+    /// Returns what `page_list` would if these slots had no keys.
+    #[doc(hidden)]
+    pub fn empty_page_list(&self, slots: &Range<u16>) -> Vec<u8> {
+        vec![0; 2 * self.segment_usage.buckets_of(slots).len()]
+    }
+
     /// Clears these slots and installs a page list. Returns the page locations in the order that
     /// `restore_page` requires, or `None` if the list is malformed.
     pub fn adopt_pages(&mut self, slots: &Range<u16>, mut list: &[u8]) -> Option<Vec<Location>> {

@@ -19,6 +19,7 @@ use crate::resp::{Reply, Resp, words};
 
 mod container;
 mod load;
+mod replacement;
 
 const NODE_COUNT: u16 = 3;
 const OVERTIME: Duration = Duration::from_secs(60);
@@ -41,7 +42,7 @@ const CLIENTS: [&[(&str, Round)]; 10] = [
 enum Purpose {
     Store,
     MemoryCache,
-    DiskCache,
+    DiskCache { disk_mib: u64 },
 }
 
 struct Trial {
@@ -64,11 +65,10 @@ impl Trial {
 
         let temp = TempDir::new();
         let limit = format!("--set=node.memory_max={limit_mib}MiB");
-        let disk = format!("--disk-cache={}MiB", 2 * limit_mib);
         let arguments: &[&str] = match purpose {
             Purpose::Store => &[&limit],
             Purpose::MemoryCache => &[&limit, "--keyspace=shared"],
-            Purpose::DiskCache => &[&limit, &disk],
+            Purpose::DiskCache { disk_mib } => &[&limit, &format!("--disk-cache={disk_mib}MiB")],
         };
         let cluster = Cluster::start_with(&temp.path.join("data"), NODE_COUNT, arguments);
         let configs = Vec::from_iter((1..=NODE_COUNT).map(|node| cluster.config_of(node)));
@@ -263,7 +263,8 @@ fn run_for_five_minutes(purpose: Purpose, limit_mib: u64) -> u64 {
 #[test]
 #[ignore = "ci"]
 fn no_node_exceeds_its_limit() {
-    let (trial, mut nodes) = Trial::start(Purpose::DiskCache, 256, Duration::from_secs(12));
+    let (trial, mut nodes) =
+        Trial::start(Purpose::DiskCache { disk_mib: 512 }, 256, Duration::from_secs(12));
     run_trial(&trial, &mut nodes);
 }
 
@@ -295,11 +296,11 @@ fn manual_a_cache_in_memory_stays_within_1_gib() {
 #[test]
 #[ignore = "takes five minutes"]
 fn manual_a_cache_on_disk_stays_within_256_mib() {
-    run_for_five_minutes(Purpose::DiskCache, 256);
+    run_for_five_minutes(Purpose::DiskCache { disk_mib: 512 }, 256);
 }
 
 #[test]
 #[ignore = "takes five minutes"]
 fn manual_a_cache_on_disk_stays_within_1_gib() {
-    run_for_five_minutes(Purpose::DiskCache, 1024);
+    run_for_five_minutes(Purpose::DiskCache { disk_mib: 2048 }, 1024);
 }

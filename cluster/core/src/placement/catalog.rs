@@ -140,6 +140,9 @@ pub const VERSION_SLICED_READS: u32 = 6;
 /// The first cluster version that stores the nodes of collections with indexes.
 #[doc(hidden)]
 pub const VERSION_NODE_INDEXES: u32 = 6;
+/// A release that supports this cluster version can receive a snapshot as a live copy.
+#[doc(hidden)]
+pub const VERSION_LIVE_COPIES: u32 = 6;
 /// The highest cluster version that this release supports.
 pub const VERSION_SUPPORTED: u32 = 6;
 

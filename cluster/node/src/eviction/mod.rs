@@ -132,7 +132,10 @@ impl Evictor {
             {
                 self.report_capacity(&held_groups(), bytes_max);
             }
-            if shortage.is_empty() {
+            // The other replicas keep the shard at its usual size, and this one cannot tell its oldest keys yet.
+            let is_deferred =
+                shortage.level == Level::Usual && self.snapshot_receiver.are_live_copies_arriving();
+            if shortage.is_empty() || is_deferred {
                 if !gauge.lacks_room() {
                     self.quota.eviction().set_exhausted(false);
                 }

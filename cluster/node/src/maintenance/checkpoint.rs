@@ -3,6 +3,7 @@
 //! Invariant: a group's state, value pointers and unapplied entries are captured and appended in
 //! one step, without yielding (`checkpoint_group`). No snapshot may be partly done at that point:
 //! the step waits for one that is being installed and abandons one that is being received.
+//! A live copy goes on, and its replica is recorded as empty until the copy is complete.
 //!
 //! That step blocks all other tasks, and a shard may have millions of keys. Most index pages are
 //! therefore written incrementally beforehand (`write_ahead`), and the step writes only the rest.
@@ -13,6 +14,7 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
+use evenkeel_core::consensus::Configuration;
 use evenkeel_core::probes::Probe;
 use evenkeel_engine::compaction::{self, Plan};
 use evenkeel_engine::limits::RECORD_OVERHEAD_MAX;
@@ -27,9 +29,9 @@ use crate::context::{DEFAULT_ID, NodeContext, PLACEMENT_GROUP, Shards};
 use crate::diagnostics::buggify::{BuggifyPoint, buggify, buggify_at};
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::placement::{KnownMembers, Placement};
-use crate::replication::{Groups, PaxosKeyspaces};
+use crate::replication::{Group, Groups, PaxosKeyspaces};
 use crate::snapshot::SnapshotReceiver;
-use crate::state_machine::{CheckpointState, MetaRecord, meta_record};
+use crate::state_machine::{CheckpointState, MetaRecord, StateMachine, meta_record};
 use crate::storage::{Hold, KeySpill, Quota, Storage, to_log_record};
 
 /// Pause before a condition is checked again.
@@ -138,7 +140,7 @@ impl Checkpointer {
                     return; // Nothing may be appended while the log is closing.
                 }
                 // A group may have many unapplied entries, and the log's write backlog is limited.
-                let must_wait = self.groups.get(number).is_installing()
+                let must_wait = self.groups.get(number).blocks_checkpoint()
                     || self.storage.is_backlogged()
                     || !self.groups.can_reappend_unapplied(number)
                     || number == PLACEMENT_GROUP && !self.keyspaces.open_lost();
@@ -250,15 +252,19 @@ impl Checkpointer {
             let slots = self.context.slots_of(number);
             let size_min = if planted(Bug::SmallChangesLeftOut) { AHEAD_SIZE_MIN } else { 0 };
             self.write_pages(number, |store, append| store.write_pages(&slots, size_min, append))?;
-            pages = self.storage.store_of(number).page_list(&slots);
+
+            let store = self.storage.store_of(number);
+            let is_partial = group.is_receiving_copy() && group.complete_copy().is_none();
+            pages =
+                if is_partial { store.empty_page_list(&slots) } else { store.page_list(&slots) };
         }
-        let applied = group.machine().applied;
-        let configuration = group.core().configuration_at(applied)?.clone();
+        let (machine, configuration) = state_to_record(&group)?;
+        let applied = machine.applied;
         let is_placement = number == PLACEMENT_GROUP;
         let state = CheckpointState {
             promised: group.core().status().promised,
             configuration,
-            machine: group.machine().clone(),
+            machine,
             pages,
             map: if is_placement { self.placement.map().encode() } else { Vec::new() },
             bootstrap_map: if is_placement {
@@ -287,6 +293,9 @@ impl Checkpointer {
             let part = part.encode();
             upto = Some(self.storage.append(&to_log_record(number, applied, &part)).0);
         }
+        if group.are_entries_replaced() {
+            return upto;
+        }
         upto.max(self.groups.reappend_unapplied(&mut group))
     }
 
@@ -305,7 +314,7 @@ impl Checkpointer {
             if self.context.is_stopping() {
                 return;
             }
-            if self.groups.get(number).is_installing() {
+            if self.groups.get(number).blocks_checkpoint() {
                 runtime::sleep(POLL_INTERVAL).await;
                 slots = self.context.slots_of(number); // The snapshot replaces all keys.
                 continue;
@@ -364,6 +373,17 @@ impl Checkpointer {
             Err(error) => runtime::process::fail_with(FatalError::Append(error)),
         }
     }
+}
+
+/// Returns the state and the voters that belong to the keys in a group's checkpoint.
+fn state_to_record(group: &Group) -> Option<(StateMachine, Configuration)> {
+    let own = group.machine();
+    let Some(copy) = group.complete_copy() else {
+        return Some((own.clone(), group.core().configuration_at(own.applied)?.clone()));
+    };
+
+    let machine = StateMachine { discarded_upto: own.discarded_upto, ..copy.machine.clone() };
+    Some((machine, copy.configuration.clone()))
 }
 
 fn append_page(engine: &mut Engine, number: u32, page: &[u8]) -> Result<Location, EngineError> {

@@ -202,15 +202,16 @@ impl Compactor {
         }
     }
 
-    /// Takes a checkpoint if replay would be long, or if many keys need one before they can be
-    /// spilled. Called between cycles and between the pieces of a segment, because emptying a
-    /// segment takes seconds under heavy writes. Skips the checkpoint if it would have to wait for
-    /// a quiet moment, or if space is low and compaction needs it.
+    /// Takes a checkpoint if replay would be long, if many keys need one before they can be spilled,
+    /// or if a live copy does. Called between cycles and between the pieces of a segment, because
+    /// emptying a segment takes seconds under heavy writes. Skips the checkpoint if it would have to
+    /// wait for a quiet moment, or if space is low and compaction needs it.
     async fn shorten_replay(&self) {
         let is_needed = {
             let store = self.storage.all_stores();
             compaction::is_replay_long(&self.storage.engine(), store)
                 || self.storage.stores().wants_pages()
+                || self.snapshot_receiver.awaits_checkpoint()
                 || store.change_count() != 0
                     && buggify_sometimes(BuggifyPoint::SpillAll, "extra-checkpoint")
         };

@@ -108,13 +108,14 @@ impl LogRepair {
     }
 
     /// Waits until the records after the corrupt ranges may be released: the repair is complete, or
-    /// all groups are fenced and the node needs the disk space or memory.
+    /// all groups are fenced and the node needs the disk space, the memory or a checkpoint.
     pub(crate) async fn wait_for_repair(&self) {
         let mut reported_us = runtime::clock::monotonic_us();
         while !self.context.is_closing() {
             let count = self.count_groups_as_voter(Group::awaits_fence);
             let needs_resources = self.quota.is_low_on_space()
                 || self.snapshot_receiver.needs_space()
+                || self.snapshot_receiver.are_live_copies_arriving()
                 || self.storage.stores().wants_pages();
             if self.repair_count() == 0 {
                 return tracing::info!("the log is repaired: this node votes again");

@@ -67,7 +67,7 @@ impl Group {
     /// Whether `input` must be dropped to keep this module's invariant.
     pub(crate) fn must_ignore(&self, input: &Input) -> bool {
         let discarded_upto = self.machine.discarded_upto;
-        if !self.is_missing_accepted_entries() {
+        if !self.is_missing_accepted_entries() && !self.is_receiving_copy() {
             return false;
         }
         let nacks = self.has_unknown_loss() && planted(Bug::DamagedEntryNacked);

@@ -3,6 +3,7 @@
 //!
 //! A `Group` does no I/O. `Groups` steps the core and executes its effects.
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::rc::{Rc, Weak};
@@ -27,6 +28,7 @@ use crate::leases::Leases;
 use crate::replication::entry_locations::EntryLocations;
 use crate::replication::fencing::Repair;
 use crate::replication::follower_read::FollowerState;
+use crate::replication::incoming_copy::IncomingCopy;
 use crate::replication::isolation::LastCommit;
 use crate::replication::lagging::LaggingFollower;
 use crate::replication::locks::Locks;
@@ -34,7 +36,7 @@ use crate::replication::proposals::{Proposals, Recipient};
 use crate::replication::staging::Staged;
 use crate::replication::stall::Stall;
 use crate::replication::unapplied::Unapplied;
-use crate::state_machine::{Clock, Moment, SnapshotView, StateMachine, TimeMapping};
+use crate::state_machine::{Clock, CopyCursor, Moment, SnapshotView, StateMachine, TimeMapping};
 use crate::storage::UnappliedBytes;
 
 /// Maximum number of leases that one call of `expire_fill_leases` frees.
@@ -80,6 +82,9 @@ pub(crate) struct Group {
     pub(super) lagging_followers: BTreeMap<ReplicaId, Rc<LaggingFollower>>,
     /// Open snapshot views. A view is closed when its last strong reference is dropped.
     pub(super) views: Vec<Weak<SnapshotView>>,
+    /// The cursors of the live copies that this replica sends. They are closed like views.
+    pub(super) cursors: Vec<Weak<RefCell<CopyCursor>>>,
+    pub(super) incoming_copy: IncomingCopy,
     /// The group's keys are being loaded, replaced by a snapshot or discarded. Meanwhile the core
     /// gets no input except `Input::Persisted`.
     pub(super) installing: bool,
@@ -135,6 +140,8 @@ impl Group {
             entry_locations: EntryLocations::default(),
             lagging_followers: BTreeMap::new(),
             views: Vec::new(),
+            cursors: Vec::new(),
+            incoming_copy: IncomingCopy::None,
             installing: false,
             repair: Repair::default(),
             checkpoints: 0,
@@ -219,7 +226,11 @@ impl Group {
     pub(crate) fn leader(&self) -> Option<ReplicaId> {
         match self.role {
             // A replica that dropped its data ignores ticks, so its leader hint would never expire.
-            Role::Follower { leader } if !self.is_missing_accepted_entries() => leader,
+            Role::Follower { leader }
+                if !self.is_missing_accepted_entries() && !self.is_receiving_copy() =>
+            {
+                leader
+            }
             Role::Follower { .. } | Role::Candidate | Role::Leader => None,
         }
     }
@@ -238,10 +249,10 @@ impl Group {
         self.machine.applied.max(self.stall.commit)
     }
 
-    /// Lets each open snapshot view save the old state of the keys in `payload`. Must be called
-    /// before the entry is applied.
+    /// Lets each open snapshot view save the old state of the keys in `payload`, and each live copy
+    /// mark them. Must be called before the entry is applied.
     pub(crate) fn copy_on_write(&mut self, payload: &[u8], store: &Store) {
-        if self.views.is_empty() {
+        if self.views.is_empty() && self.cursors.is_empty() {
             return;
         }
         self.views.retain(|view| view.strong_count() != 0);
@@ -250,6 +261,11 @@ impl Group {
             if let Some(view) = view.upgrade() {
                 view.save_pre_images(&batch, store);
             }
+        }
+
+        self.cursors.retain(|cursor| cursor.strong_count() != 0);
+        for cursor in self.cursors.iter().filter_map(Weak::upgrade) {
+            cursor.borrow_mut().note_changes(&batch, store);
         }
     }
 
@@ -323,6 +339,14 @@ impl Group {
         view
     }
 
+    /// Opens the cursor of a live copy. It is valid while this replica stays the leader.
+    pub(crate) fn open_cursor(&mut self, slots: Range<u16>) -> Rc<RefCell<CopyCursor>> {
+        let cursor = Rc::new(RefCell::new(CopyCursor::new(slots)));
+        self.cursors.retain(|cursor| cursor.strong_count() != 0);
+        self.cursors.push(Rc::downgrade(&cursor));
+        cursor
+    }
+
     /// Whether a snapshot view is open or a follower is being brought up to date.
     pub(crate) fn has_readers(&self) -> bool {
         self.views.iter().any(|view| 0 < view.strong_count()) || !self.lagging_followers.is_empty()
@@ -331,6 +355,11 @@ impl Group {
     /// Whether the group's keys are being loaded or replaced. It ignores all input meanwhile.
     pub(crate) fn is_installing(&self) -> bool {
         self.installing
+    }
+
+    /// Whether the keys in the store are those of the applied index.
+    pub(crate) fn is_whole(&self) -> bool {
+        !self.installing && !self.is_receiving_copy()
     }
 
     /// Whether this replica has yet to get the keys of its shard.
@@ -346,6 +375,7 @@ impl Group {
     /// Adopts the state machine of a snapshot whose keys are all in the store.
     pub(crate) fn finish_install(&mut self, machine: StateMachine) {
         self.installing = false;
+        self.incoming_copy = IncomingCopy::None;
         self.unapplied.remove_up_to(machine.applied);
         self.clock.observe(machine.time_ms, runtime::clock::monotonic_us());
         self.machine = machine;

@@ -177,7 +177,7 @@ impl PaxosKeyspaces {
         let is_dropped = |id: KeyspaceId| self.placement.map().catalog().get(id).is_none();
         let is_busy = |shards: &Shards| {
             self.storage.is_checkpointing()
-                || shards.groups().any(|number| self.groups.get(number).is_installing())
+                || shards.groups().any(|number| !self.groups.get(number).is_whole())
         };
         let dropped = self.context.keyspaces().into_iter().filter(|it| is_dropped(it.keyspace));
         let (busy, idle): (Vec<_>, Vec<_>) = dropped.partition(is_busy);

@@ -3,7 +3,7 @@
 //! | module | responsibility |
 //! | --- | --- |
 //! | `groups` | drives the consensus cores: persists, sends, and applies committed entries |
-//! | `group` | the state of one replica, extended by `stall` and `fencing` |
+//! | `group` | the state of one replica, extended by `stall`, `fencing` and `incoming_copy` |
 //! | `keyspaces` | opens and closes the groups of the Paxos keyspaces in the catalog |
 //! | `leader` | serves reads and proposes writes on the leader |
 //! | `proposals` | the leader's unapplied entries and their recipients |
@@ -28,6 +28,7 @@ pub(crate) use self::fetch::repair::RepairOutcome;
 pub(crate) use self::follower_read::{FollowerReads, ReadIndex};
 pub(crate) use self::group::{Group, ReadOutcome};
 pub(crate) use self::groups::Groups;
+pub(crate) use self::incoming_copy::CompleteCopy;
 pub(crate) use self::isolation::lock_timeout;
 pub(crate) use self::keyspaces::PaxosKeyspaces;
 pub(crate) use self::lagging::LaggingFollower;
@@ -45,6 +46,7 @@ mod fetch;
 mod follower_read;
 mod group;
 mod groups;
+mod incoming_copy;
 mod isolation;
 mod keyspaces;
 mod lagging;

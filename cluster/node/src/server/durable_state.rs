@@ -39,7 +39,7 @@ impl Node {
     /// Returns the state of the shards. Takes time linear in the number of keys.
     #[doc(hidden)]
     pub fn durable_state(&self) -> NodeState {
-        let is_whole = |number: &u32| !self.groups.get(*number).is_installing();
+        let is_whole = |number: &u32| self.groups.get(*number).is_whole();
         let state = |number: u32| {
             let (applied, keys) = self.keys_of(number);
             let replicated = StateMachine {

@@ -96,10 +96,11 @@ pub(super) fn assemble(
     let follower_reads = FollowerReads::new(&context, &forwarder, &groups, &evaluator, &fetcher);
     let expiry = Expiry::new(&context, &storage, &quota, &groups, &leader);
     let sweeper = Sweeper::new(&context, &storage, &quota, &groups, &leader, &fetcher);
-    let snapshot_sender =
-        SnapshotSender::new(&context, &storage, &quota, &peers, &placement, &groups, &fetcher);
+    let snapshot_sender = SnapshotSender::new(
+        &context, &storage, &quota, &spill, &peers, &placement, &groups, &fetcher,
+    );
     let snapshot_receiver =
-        SnapshotReceiver::new(&context, &storage, &quota, &peers, &placement, &groups);
+        SnapshotReceiver::new(&context, &storage, &quota, &spill, &peers, &placement, &groups);
     let catch_up = CatchUp::new(&storage, &quota, &peers, &groups, &snapshot_sender);
     let backups = Backups::new(&context, &storage, &quota, &groups, &leader, &fetcher);
     let checkpointer = Checkpointer::new(

@@ -27,7 +27,7 @@ use tokio::sync::Semaphore;
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::encoding::entry;
 use crate::replication::{Groups, LaggingFollower};
-use crate::snapshot::send::SnapshotSender;
+use crate::snapshot::send::{POLL_INTERVAL, SnapshotSender};
 use crate::storage::{Quota, Storage};
 use crate::transport::{Peers, payload_size};
 
@@ -114,6 +114,7 @@ impl CatchUp {
         // that the core requests next if all fetched entries arrive.
         let (mut start, mut end) = (None, None);
         let (mut backoff, mut is_retry) = (Duration::ZERO, false);
+        let mut has_failed = false;
         while let Some(first) = lagging_follower
             .next_request(&self.quota, || self.is_ack_outstanding(number, to, end))
             .await
@@ -150,16 +151,19 @@ impl CatchUp {
             drop(pins); // Nothing has to be kept until the snapshot is taken.
             lagging_follower.retain_from(None);
             let permit = self.snapshot_permits.acquire().await;
-            pins = LogPins::new(&self, number);
-            let is_installed = !planted(Bug::SnapshotNeverSent)
-                && self.snapshot_sender.transfer_snapshot(number, to, is_retry).await;
-            is_retry = !is_installed;
+            let can_send =
+                !planted(Bug::SnapshotNeverSent) && self.snapshot_sender.can_send(number, to);
+            let installed = match can_send {
+                true => self.send_snapshot(number, to, is_retry, has_failed).await,
+                false => None,
+            };
+            is_retry = installed.is_none();
+            has_failed = is_retry && (can_send || has_failed);
             drop(permit);
-            if !is_installed {
-                drop(pins);
+            if is_retry {
                 runtime::sleep(SNAPSHOT_RETRY_DELAY).await;
-                pins = LogPins::new(&self, number);
             }
+            pins = installed.unwrap_or_else(|| LogPins::new(&self, number));
             // If this node was re-elected during the transfer, the core may have requested entries
             // that the snapshot covers.
             lagging_follower.clear_request();
@@ -167,6 +171,43 @@ impl CatchUp {
         }
         drop(pins);
         self.groups.end_catch_up(number, to);
+    }
+
+    /// Returns the pins on the entries after the snapshot if it was installed. `has_failed` means that the previous
+    /// one was begun, but not installed.
+    async fn send_snapshot(
+        &self,
+        number: u32,
+        to: ReplicaId,
+        is_retry: bool,
+        has_failed: bool,
+    ) -> Option<LogPins<'_>> {
+        let sender = &self.snapshot_sender;
+        if sender.prefers_live_copy(number, to, has_failed) {
+            let copy = sender.send_live_copy(number, to).await?;
+            return self.pin_until(number, copy.wait_until_installed()).await;
+        }
+
+        let pins = LogPins::new(self, number);
+        sender.transfer_snapshot(number, to, is_retry).await.then_some(pins)
+    }
+
+    /// Pins the log while a live copy is installed. The pins give way to clients, and the copy goes on, because the
+    /// newest entries are seldom the next to be compacted.
+    async fn pin_until(
+        &self,
+        number: u32,
+        is_installed: impl Future<Output = bool>,
+    ) -> Option<LogPins<'_>> {
+        let mut is_installed = std::pin::pin!(is_installed);
+        let mut pins = LogPins::new(self, number);
+        loop {
+            match runtime::timeout(POLL_INTERVAL, is_installed.as_mut()).await {
+                Ok(is_installed) => return is_installed.then_some(pins),
+                Err(_) if self.quota.is_blocked_by_pins() => pins = LogPins::new(self, number),
+                Err(_) => (),
+            }
+        }
     }
 
     /// Whether to keep waiting for `peer` to acknowledge the entries before `end`: it has not yet,

@@ -8,6 +8,8 @@
 //! The items then replace the old keys in the index, in small steps. Meanwhile other shards are
 //! served as usual, and other replicas serve this one.
 //!
+//! `live_copy` receives the other kind of snapshot, which large shards use.
+//!
 //! **Invariant.** Between a snapshot's first item and its final record, the log has no item of
 //! another snapshot of the same group, because replay keeps only the items of the latest one.
 
@@ -19,15 +21,19 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use evenkeel_core::consensus::{Input, LogIndex, ReplicaId, SnapshotMark};
 use evenkeel_core::placement::PlacementMap;
 use evenkeel_core::raft::Terms;
 use evenkeel_engine::batch::BatchBuilder;
-use evenkeel_engine::{Record, RecordKind, Sequence};
+use evenkeel_engine::{Location, Record, RecordKind, Sequence};
 use evenkeel_runtime as runtime;
 use evenkeel_wire::peer::Message as Frame;
-use evenkeel_wire::peer::messages::{SnapshotAck, SnapshotBegin, SnapshotChunk, SnapshotEnd};
+use evenkeel_wire::peer::messages::{
+    SnapshotAck, SnapshotBegin, SnapshotChunk, SnapshotEnd, SnapshotItem,
+};
 
+use self::live_copy::Inbox;
 use self::space::SpaceReservation;
 use crate::api::NodeStatus;
 use crate::context::{NodeContext, PLACEMENT_GROUP};
@@ -40,10 +46,11 @@ use crate::placement::Placement;
 use crate::replication::Groups;
 use crate::snapshot::send::{ACK_TIMEOUT, POLL_INTERVAL};
 use crate::state_machine::{MetaRecord, SnapshotItems, StateMachine};
-use crate::storage::{Quota, Storage};
+use crate::storage::{KeySpill, Quota, Storage};
 use crate::transport::{Peers, codec};
 
 mod discard;
+mod live_copy;
 mod space;
 
 /// Maximum size of the encoded state in a snapshot, excluding items. No valid sender reaches it.
@@ -55,11 +62,14 @@ pub(crate) struct SnapshotReceiver {
     context: Rc<NodeContext>,
     storage: Rc<Storage>,
     quota: Rc<Quota>,
+    spill: Rc<KeySpill>,
     peers: Rc<Peers>,
     placement: Rc<Placement>,
     groups: Rc<Groups>,
     /// Snapshots that are being received, by group number.
     inbound: RefCell<BTreeMap<u32, Inbound>>,
+    /// Live copies that are being received, by group number.
+    live_copies: RefCell<BTreeMap<u32, Inbox>>,
     /// A checkpoint is waiting for the snapshots in `inbound`, so new ones are refused.
     is_paused: Cell<bool>,
     reservation: SpaceReservation,
@@ -92,6 +102,13 @@ struct Sealed {
     items: SnapshotItems,
 }
 
+/// The record of one item.
+struct Appended {
+    sequence: Sequence,
+    location: Location,
+    payload: Bytes,
+}
+
 /// Sends periodic empty acks while a snapshot is being installed. Without them the sender would
 /// time out and restart the transfer.
 struct KeepAlive<'a> {
@@ -106,6 +123,7 @@ impl SnapshotReceiver {
         context: &Rc<NodeContext>,
         storage: &Rc<Storage>,
         quota: &Rc<Quota>,
+        spill: &Rc<KeySpill>,
         peers: &Rc<Peers>,
         placement: &Rc<Placement>,
         groups: &Rc<Groups>,
@@ -114,10 +132,12 @@ impl SnapshotReceiver {
             context: Rc::clone(context),
             storage: Rc::clone(storage),
             quota: Rc::clone(quota),
+            spill: Rc::clone(spill),
             peers: Rc::clone(peers),
             placement: Rc::clone(placement),
             groups: Rc::clone(groups),
             inbound: RefCell::default(),
+            live_copies: RefCell::default(),
             is_paused: Cell::default(),
             reservation: SpaceReservation::default(),
             snapshots_installed: Cell::default(),
@@ -125,7 +145,7 @@ impl SnapshotReceiver {
     }
 
     /// Starts to receive a snapshot, replacing any incomplete one of the same group, or refuses it.
-    pub(crate) fn on_begin(&self, from: ReplicaId, begin: SnapshotBegin) {
+    pub(crate) fn on_begin(self: &Rc<Self>, from: ReplicaId, begin: SnapshotBegin) {
         let number = begin.shard;
         let wanted = begin.to == self.context.replica().0
             && self.context.has_group(number)
@@ -134,6 +154,12 @@ impl SnapshotReceiver {
             let ack = SnapshotAck { id: begin.id, installed: true, ..SnapshotAck::default() };
             self.peers.send(from, &Frame::SnapshotAck(ack)); // This node does not need it.
             return;
+        }
+        if self.interrupt_live_copy(number) {
+            return self.refuse_snapshot(from, begin.id, "an earlier snapshot is ending");
+        }
+        if begin.state.is_empty() && number != PLACEMENT_GROUP {
+            return self.begin_live_copy(from, &begin);
         }
         if self.is_paused.get() {
             return self.refuse_snapshot(from, begin.id, "a checkpoint is pending");
@@ -156,6 +182,9 @@ impl SnapshotReceiver {
         if self.context.is_closing() {
             return;
         }
+        if self.is_live_copy(chunk.id) {
+            return self.on_live_chunk(from, chunk);
+        }
         let mut transfers = self.inbound.borrow_mut();
         let Some(inbound) = transfers.values_mut().find(|inbound| inbound.begin.id == chunk.id)
         else {
@@ -172,35 +201,20 @@ impl SnapshotReceiver {
         if inbound.from != from || inbound.chunks != chunk.index || STATE_SIZE_MAX < state_size {
             return; // The sender will time out and restart the transfer.
         }
-        if chunk
-            .items
-            .iter()
-            .any(|item| KEY_SIZE_MAX < item.key.len() || VALUE_SIZE_MAX < item.value.len())
-        {
+        if chunk.items.iter().any(is_too_large) {
             return self.refuse_snapshot(from, chunk.id, "a key or value exceeds its size limit");
         }
         inbound.last_frame_us = runtime::clock::monotonic_us();
         self.reservation.note_arrival();
         inbound.state.extend_from_slice(&chunk.state);
         let mut written = None;
-        for mut item in chunk.items {
-            let value_type = ValueType::from_byte((item.version >> super::TYPE_SHIFT) as u8);
-            item.version %= 1 << super::TYPE_SHIFT;
-            let mut batch = BatchBuilder::new(&[]);
-            batch.put_typed(&item.key, (&item.value, value_type), item.expires_at_ms);
-            let payload = batch.finish();
-            let record = Record {
-                kind: RecordKind::Item,
-                stream: inbound.begin.shard,
-                position: item.version,
-                stamp: [inbound.begin.id, 0],
-                commit: 0,
-                payload: &payload,
-            };
-            let (sequence, location) = self.storage.append(&record);
+        for item in chunk.items {
+            let Appended { sequence, location, payload } =
+                self.append_item(inbound.begin.shard, inbound.begin.id, &item);
             written = Some(sequence);
             inbound.bytes += u64::from(location.size);
-            let added = inbound.items.add(&payload, LogIndex(item.version), location);
+            let (_, version) = type_and_version(&item);
+            let added = inbound.items.add(&payload, LogIndex(version), location);
             added.expect("the payload was encoded above");
         }
         inbound.chunks += 1;
@@ -219,6 +233,9 @@ impl SnapshotReceiver {
 
     /// Installs the snapshot if all of its chunks have arrived.
     pub(crate) fn on_end(self: &Rc<Self>, from: ReplicaId, end: SnapshotEnd) {
+        if self.is_live_copy(end.id) {
+            return self.on_live_end(from, end);
+        }
         let mut transfers = self.inbound.borrow_mut();
         let found = transfers.iter().find(|(_, inbound)| inbound.begin.id == end.id);
         let Some(key) = found.map(|(key, _)| *key) else { return };
@@ -260,15 +277,39 @@ impl SnapshotReceiver {
         let is_voter = |number: &&u32| {
             self.groups.get(**number).core().status().configuration.contains(self.context.replica())
         };
-        self.inbound.borrow().keys().filter(is_voter).count()
+        let inbound = self.inbound.borrow();
+        inbound.keys().chain(self.live_copies.borrow().keys()).filter(is_voter).count()
     }
 
     /// Fills in this module's fields of the node's status.
     pub(crate) fn report(&self, status: &mut NodeStatus) {
         status.snapshots_installed = self.snapshots_installed.get();
-        status.snapshots_arriving = self.inbound.borrow().len();
-        status.snapshots_arrived_bytes =
-            self.inbound.borrow().values().map(|inbound| inbound.bytes).sum();
+
+        let inbound = self.inbound.borrow();
+        let live_copies = self.live_copies.borrow();
+        let sizes =
+            inbound.values().map(|it| it.bytes).chain(live_copies.values().map(Inbox::bytes));
+        status.snapshots_arriving = inbound.len() + live_copies.len();
+        status.snapshots_arrived_bytes = sizes.sum();
+    }
+
+    /// Appends an item of the snapshot `id` to the log.
+    fn append_item(&self, number: u32, id: u64, item: &SnapshotItem) -> Appended {
+        let (value_type, version) = type_and_version(item);
+        let mut batch = BatchBuilder::new(&[]);
+        batch.put_typed(&item.key, (&item.value, value_type), item.expires_at_ms);
+        let payload = batch.finish();
+
+        let record = Record {
+            kind: RecordKind::Item,
+            stream: number,
+            position: version,
+            stamp: [id, 0],
+            commit: 0,
+            payload: &payload,
+        };
+        let (sequence, location) = self.storage.append(&record);
+        Appended { sequence, location, payload }
     }
 
     /// Tells the sender to stop. It starts another transfer if one is still needed.
@@ -347,6 +388,15 @@ impl SnapshotReceiver {
         if number != PLACEMENT_GROUP {
             self.replace_keys(number, items, keep_alive).await?;
         }
+        self.adopt_state(number, machine, mark);
+        if let Some(map) = map {
+            self.placement.adopt_map(map);
+        }
+        Some(())
+    }
+
+    /// Lets a group go on from a durable snapshot whose keys are all in the store.
+    fn adopt_state(&self, number: u32, machine: StateMachine, mark: SnapshotMark) {
         let mut group = self.groups.get_mut(number);
 
         let (applied, digest) = (machine.applied, machine.digest);
@@ -359,11 +409,6 @@ impl SnapshotReceiver {
         count(&self.snapshots_installed);
         let terms = Terms::Snapshot(group.machine().term);
         self.groups.step_group_with(&mut group, Input::SnapshotInstalled(mark), terms);
-        drop(group);
-        if let Some(map) = map {
-            self.placement.adopt_map(map);
-        }
-        Some(())
     }
 
     /// Removes a shard's keys like `clear_shard`, then inserts `items` in small steps.
@@ -424,4 +469,13 @@ impl KeepAlive<'_> {
             self.receiver.peers.send(self.to, &Frame::SnapshotAck(empty_ack));
         }
     }
+}
+
+fn is_too_large(item: &SnapshotItem) -> bool {
+    KEY_SIZE_MAX < item.key.len() || VALUE_SIZE_MAX < item.value.len()
+}
+
+fn type_and_version(item: &SnapshotItem) -> (ValueType, u64) {
+    let value_type = ValueType::from_byte((item.version >> super::TYPE_SHIFT) as u8);
+    (value_type, item.version % (1 << super::TYPE_SHIFT))
 }

@@ -3,7 +3,7 @@
 //! The sender opens a view at the applied index and sends `SnapshotBegin` with the encoded state,
 //! chunks with the rest of that state and then the keys, and `SnapshotEnd`. At most
 //! `CHUNKS_AHEAD_MAX` chunks are unacknowledged when the next is read. A failed transfer is not
-//! resumed: `catch_up` starts a new one.
+//! resumed: `catch_up` starts a new one. `live_copy` sends the other kind of snapshot.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -12,7 +12,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use evenkeel_core::consensus::{Input, ReplicaId};
+use evenkeel_core::consensus::{Input, LogIndex, ReplicaId};
 use evenkeel_core::probes::Probe;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::peer::Message as Frame;
@@ -29,8 +29,10 @@ use crate::encoding::entry::put_bytes;
 use crate::placement::Placement;
 use crate::replication::{Groups, ValueFetcher};
 use crate::state_machine::{SnapshotView, ViewEntry, meta_record};
-use crate::storage::{Quota, Storage};
+use crate::storage::{KeySpill, Quota, Storage};
 use crate::transport::{Peers, codec};
+
+mod live_copy;
 
 /// Target size of the items in one chunk.
 const CHUNK_BYTES: usize = 256 * 1024;
@@ -58,6 +60,7 @@ pub(crate) struct SnapshotSender {
     context: Rc<NodeContext>,
     storage: Rc<Storage>,
     quota: Rc<Quota>,
+    spill: Rc<KeySpill>,
     peers: Rc<Peers>,
     placement: Rc<Placement>,
     groups: Rc<Groups>,
@@ -85,13 +88,17 @@ struct Stream<'a> {
     outbound: Rc<Outbound>,
     /// Number of chunks sent.
     sent: u64,
+    /// The log is pinned for as long as the transfer lasts.
+    is_pinned: bool,
 }
 
 impl SnapshotSender {
+    #[expect(clippy::too_many_arguments, reason = "one argument for each dependency")]
     pub(crate) fn new(
         context: &Rc<NodeContext>,
         storage: &Rc<Storage>,
         quota: &Rc<Quota>,
+        spill: &Rc<KeySpill>,
         peers: &Rc<Peers>,
         placement: &Rc<Placement>,
         groups: &Rc<Groups>,
@@ -101,6 +108,7 @@ impl SnapshotSender {
             context: Rc::clone(context),
             storage: Rc::clone(storage),
             quota: Rc::clone(quota),
+            spill: Rc::clone(spill),
             peers: Rc::clone(peers),
             placement: Rc::clone(placement),
             groups: Rc::clone(groups),
@@ -110,8 +118,12 @@ impl SnapshotSender {
         })
     }
 
-    /// Sends a snapshot to a follower and returns whether it was installed. Sends nothing if this
-    /// node is no longer the leader or the follower is unresponsive.
+    /// Returns whether this node still leads the group, and the follower is responsive.
+    pub(super) fn can_send(&self, number: u32, to: ReplicaId) -> bool {
+        self.groups.get(number).is_leader() && self.peers.is_responsive(to)
+    }
+
+    /// Sends a snapshot to a follower and returns whether it was installed.
     ///
     /// The caller must hold a pin, so that the current values stay readable until they are sent.
     /// `is_retry` means that the previous snapshot is not known to be installed.
@@ -121,10 +133,6 @@ impl SnapshotSender {
         to: ReplicaId,
         is_retry: bool,
     ) -> bool {
-        let leads = self.groups.get(number).is_leader();
-        if !leads || !self.peers.is_responsive(to) {
-            return false;
-        }
         Probe::SnapshotBegun.reach();
         count(&self.snapshots_sent);
         if !is_retry && buggify(BuggifyPoint::SentTwice) {
@@ -155,17 +163,11 @@ impl SnapshotSender {
 
     /// Sends all frames of one snapshot. Returns `None` if the transfer failed.
     async fn send_snapshot(self: &Rc<Self>, number: u32, to: ReplicaId) -> Option<Stream<'_>> {
-        let id = runtime::random_u64().max(1);
-        let (mut begin, view) = self.begin_snapshot(number, to, id)?;
-        let mut stream = Stream::new(self, to, id);
-        let part_size =
-            meta_record::part_size(self.storage.engine().segment_size()).min(CHUNK_BYTES);
-        let mut rest = begin.state.split_off(part_size.min(begin.state.len()));
+        let mut stream = Stream::new(self, to, true);
+        let (mut begin, view) = self.begin_snapshot(number, &stream)?;
+        let rest = begin.state.split_off(self.state_part_size().min(begin.state.len()));
         self.peers.send(to, &Frame::SnapshotBegin(begin)).then_some(())?;
-        while !rest.is_empty() {
-            let state = rest.split_to(part_size.min(rest.len()));
-            stream.send(SnapshotChunk { state, ..SnapshotChunk::default() }).await?;
-        }
+        stream.send_state(rest).await?;
         loop {
             if self.context.work_memory().must_stop(view.pre_image_bytes()) {
                 return None;
@@ -182,23 +184,10 @@ impl SnapshotSender {
                 runtime::yield_now().await;
                 continue;
             }
-            let mut items = Vec::with_capacity(entries.len());
-            let take = |entry: &ViewEntry, value: &[u8]| items.push(item(entry, value));
-            if let Err(key) =
-                stream.keep_alive(self.fetcher.read_view_values(number, entries, take)).await?
-            {
-                let key = key.escape_ascii();
-                tracing::error!(
-                    %key,
-                    "cannot send a snapshot because a value cannot be read: overwrite or delete \
-                     the key"
-                );
-                self.groups.step(number, Input::Unreadable);
-                return None;
-            }
+            let items = stream.read_items(number, entries).await?;
             stream.send(SnapshotChunk { items, ..SnapshotChunk::default() }).await?;
         }
-        let end = SnapshotEnd { id, chunk_count: stream.sent };
+        let end = SnapshotEnd { id: stream.id, chunk_count: stream.sent };
         self.peers.send(to, &Frame::SnapshotEnd(end)).then_some(stream)
     }
 
@@ -206,15 +195,14 @@ impl SnapshotSender {
     fn begin_snapshot(
         &self,
         number: u32,
-        to: ReplicaId,
-        id: u64,
+        stream: &Stream<'_>,
     ) -> Option<(SnapshotBegin, Rc<SnapshotView>)> {
         let mut group = self.groups.get_mut(number);
         if group.is_installing() {
             return None; // The keys do not match any single log index.
         }
         let index = group.machine().applied;
-        if let Some(lagging_follower) = group.lagging_follower(to) {
+        if let Some(lagging_follower) = group.lagging_follower(stream.to) {
             lagging_follower.note_snapshot(index);
         }
         let configuration = group.core().configuration_at(index)?;
@@ -224,20 +212,33 @@ impl SnapshotSender {
             if number == PLACEMENT_GROUP { self.placement.map().encode() } else { Vec::new() };
         put_bytes(&mut state, &map);
         let begin = SnapshotBegin {
-            id,
-            map_epoch: self.peers.map_epoch(),
-            shard: number,
-            from: self.context.replica().0,
-            to: to.0,
-            slot: index.0,
             configuration: Some(codec::voters_to_wire(configuration)),
             state: state.into(),
+            ..self.first_frame(number, stream, index)
         };
         let slots = self.context.slots_of(number);
         // The view has no fixed limit, because the follower must catch up at any write rate. It
         // saves at most one old version of each key that the shard has now.
         let view = group.open_view(slots, usize::MAX);
         Some((begin, view))
+    }
+
+    /// Returns the first frame without the group's state, which announces a live copy.
+    fn first_frame(&self, number: u32, stream: &Stream<'_>, index: LogIndex) -> SnapshotBegin {
+        SnapshotBegin {
+            id: stream.id,
+            map_epoch: self.peers.map_epoch(),
+            shard: number,
+            from: self.context.replica().0,
+            to: stream.to.0,
+            slot: index.0,
+            configuration: None,
+            state: Bytes::new(),
+        }
+    }
+
+    fn state_part_size(&self) -> usize {
+        meta_record::part_size(self.storage.engine().segment_size()).min(CHUNK_BYTES)
     }
 }
 
@@ -248,10 +249,41 @@ impl Drop for Stream<'_> {
 }
 
 impl Stream<'_> {
-    fn new(sender: &SnapshotSender, to: ReplicaId, id: u64) -> Stream<'_> {
+    fn new(sender: &SnapshotSender, to: ReplicaId, is_pinned: bool) -> Stream<'_> {
+        let id = runtime::random_u64().max(1);
         let outbound = Rc::new(Outbound::default());
         sender.outbound.borrow_mut().insert(id, Rc::clone(&outbound));
-        Stream { sender, to, id, outbound, sent: 0 }
+        Stream { sender, to, id, outbound, sent: 0, is_pinned }
+    }
+
+    /// Reads the values of a chunk. The caller must hold a pin that is older than the entries.
+    async fn read_items(
+        &mut self,
+        number: u32,
+        entries: Vec<ViewEntry>,
+    ) -> Option<Vec<SnapshotItem>> {
+        let sender = self.sender;
+        let mut items = Vec::with_capacity(entries.len());
+        let take = |entry: &ViewEntry, value: &[u8]| items.push(item(entry, value));
+        let read = self.keep_alive(sender.fetcher.read_view_values(number, entries, take)).await?;
+        let Err(key) = read else { return Some(items) };
+
+        let key = key.escape_ascii();
+        tracing::error!(
+            %key,
+            "cannot send a snapshot because a value cannot be read: overwrite or delete the key"
+        );
+        sender.groups.step(number, Input::Unreadable);
+        None
+    }
+
+    /// Sends encoded state in as many chunks as it needs.
+    async fn send_state(&mut self, mut rest: Bytes) -> Option<()> {
+        while !rest.is_empty() {
+            let state = rest.split_to(self.sender.state_part_size().min(rest.len()));
+            self.send(SnapshotChunk { state, ..SnapshotChunk::default() }).await?;
+        }
+        Some(())
     }
 
     /// Runs `work` and sends empty chunks meanwhile, because the receiver drops an idle transfer.
@@ -272,19 +304,23 @@ impl Stream<'_> {
             return None; // Checked here too, because a slow sender never blocks in `wait`.
         }
         let chunk = SnapshotChunk { id: self.id, index: self.sent, ..chunk };
-        let frame = Frame::SnapshotChunk(chunk);
+        self.send_frame(&Frame::SnapshotChunk(chunk)).await?;
+        self.sent += 1;
+        let sent = self.sent;
+        self.wait(|outbound| sent <= outbound.chunks_acked.get() + CHUNKS_AHEAD_MAX).await
+    }
+
+    async fn send_frame(&self, frame: &Frame) -> Option<()> {
         let mut waited = Duration::ZERO;
         // Other traffic can fill the send queue briefly, which should not abort the transfer.
-        while !self.sender.peers.send(self.to, &frame) {
+        while !self.sender.peers.send(self.to, frame) {
             if ACK_TIMEOUT <= waited || !self.sender.peers.is_responsive(self.to) {
                 return None;
             }
             runtime::sleep(SEND_RETRY_DELAY).await;
             waited += SEND_RETRY_DELAY;
         }
-        self.sent += 1;
-        let sent = self.sent;
-        self.wait(|outbound| sent <= outbound.chunks_acked.get() + CHUNKS_AHEAD_MAX).await
+        Some(())
     }
 
     /// Waits for acks until `is_done` holds. Returns `None` if the receiver refuses or times out,
@@ -297,7 +333,8 @@ impl Stream<'_> {
                 Ok(()) => idle = Duration::ZERO,
                 Err(_) => idle += POLL_INTERVAL,
             }
-            let needs_space = IDLE_INTERVAL <= idle && self.sender.quota.is_pressed_by_pins();
+            let needs_space =
+                self.is_pinned && IDLE_INTERVAL <= idle && self.sender.quota.is_pressed_by_pins();
             if self.is_aborted() || needs_space || ACK_TIMEOUT <= idle {
                 return None;
             }
@@ -307,7 +344,7 @@ impl Stream<'_> {
 
     /// Whether the receiver has refused the snapshot, or pins block client writes on this node.
     fn is_aborted(&self) -> bool {
-        self.outbound.refused.get() || self.sender.quota.is_blocked_by_pins()
+        self.outbound.refused.get() || self.is_pinned && self.sender.quota.is_blocked_by_pins()
     }
 }
 

@@ -10,6 +10,7 @@
 //! | `view` | the state on which a command is evaluated |
 //! | `key_scan`, `shard_keys`, `flushdb`, `range` | commands over many keys, within one group |
 //! | `snapshot_view`, `ingest` | reading and installing a snapshot of a shard |
+//! | `copy_cursor` | reading a shard for a live copy |
 //! | `meta_record` | the durable state of a group other than its entries |
 //! | `keyspaces_record` | the log record that announces keyspaces |
 //!
@@ -17,6 +18,7 @@
 //! fetches the data and tries again.
 
 pub(crate) use self::clock::{Clock, Moment};
+pub(crate) use self::copy_cursor::{CopyCursor, CopyPart};
 pub(crate) use self::ingest::SnapshotItems;
 pub(crate) use self::key_scan::{SCANNED_COUNT_MAX, invalid_cursor};
 pub(crate) use self::keyspaces_record::{KeyspacesRecord, OpenedKeyspace, Start};
@@ -37,6 +39,7 @@ pub(crate) use self::transactions::Transactions;
 pub(crate) use self::view::{EXPIRY_SLACK_MS, Fetched, GroupView, Missing, is_expired, touch_keys};
 
 mod clock;
+mod copy_cursor;
 pub(crate) mod flushdb;
 mod ingest;
 pub(crate) mod key_scan;

@@ -233,7 +233,7 @@ impl SnapshotView {
     }
 }
 
-fn capture(slot: u16, key: &[u8], found: &Found<'_>, store: &Store) -> ViewEntry {
+pub(super) fn capture(slot: u16, key: &[u8], found: &Found<'_>, store: &Store) -> ViewEntry {
     let (version, expires_at_ms, size) = (found.version, found.expires_at_ms, found.size);
     let home = store.value_pointer(slot, key).expect("every replicated value is in the log");
     ViewEntry {

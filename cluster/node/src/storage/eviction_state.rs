@@ -23,7 +23,14 @@ pub(crate) struct EvictionState {
 impl EvictionState {
     /// Makes the puts of a keyspace wait for a moment, because they outrun eviction on some replica.
     pub(crate) fn pause_puts(&self, keyspace: KeyspaceId) {
-        self.paused_until_us.borrow_mut().insert(keyspace, monotonic_us() + PAUSE_US);
+        self.pause_puts_for(keyspace, PAUSE_US);
+    }
+
+    /// Makes the puts of a keyspace wait for at least this long.
+    pub(crate) fn pause_puts_for(&self, keyspace: KeyspaceId, duration_us: u64) {
+        let mut paused = self.paused_until_us.borrow_mut();
+        let until_us = paused.entry(keyspace).or_default();
+        *until_us = (*until_us).max(monotonic_us() + duration_us);
     }
 
     #[inline]

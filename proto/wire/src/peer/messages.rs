@@ -275,7 +275,8 @@ pub struct SnapshotBegin {
     #[prost(message, optional, tag = "7")]
     pub configuration: Option<Configuration>,
     /// Replicated state other than keys: client sessions and the shard's clock. Bytes that do not
-    /// fit in this frame follow in the chunks.
+    /// fit in this frame follow in the chunks. Empty for a live copy, whose last chunks have the
+    /// state and the voters.
     #[prost(bytes = "bytes", tag = "8")]
     pub state: Bytes,
 }
@@ -307,7 +308,7 @@ pub struct SnapshotItem {
     #[prost(bytes = "bytes", tag = "2")]
     pub value: Bytes,
     /// The key's version, which is the log index of the entry that wrote it. From cluster version 3 on,
-    /// the highest byte is the type of the value.
+    /// the highest byte is the type of the value. In a live copy, 0 deletes the key.
     #[prost(uint64, tag = "3")]
     pub version: u64,
     /// Expiry time in Unix milliseconds, or 0 for no expiry.

@@ -83,7 +83,7 @@ const ALLOWANCES: &[(Allowance, &str)] = &[
     (PerShard(1_024), "Sessions.sessions"),
     // The backups of the last minute, and their snapshots.
     (Fixed(32), "Keepalives.0 Chains.0 ranges::Chain"),
-    (PerShard(8), "Group.views"),
+    (PerShard(8), "Group.views Group.cursors"),
     // The replies to each sender's last writes, which no later request has acknowledged.
     (PerMemberAndShard(64), "Session.applied SenderReceipts.receipts"),
     // The scrubber tries a segment that it could not repair again only after ten minutes.

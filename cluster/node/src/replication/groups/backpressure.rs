@@ -81,7 +81,8 @@ impl Groups {
         first: LogIndex,
         payloads: &mut Vec<Payload>,
     ) {
-        if self.storage.is_backlogged() || self.is_far_behind(&self.get(number)) {
+        let is_unready = |group: &Group| group.is_receiving_copy() || self.is_far_behind(group);
+        if self.storage.is_backlogged() || is_unready(&self.get(number)) {
             return payloads.clear();
         }
         if self.storage.engine().free_space() == u64::MAX {

@@ -17,16 +17,17 @@ impl SnapshotReceiver {
     /// Discards the keys and entries of this replica. The caller guarantees that a majority of
     /// other replicas has all entries up to `commit`.
     ///
-    /// Does nothing if this replica has accepted a later entry, is the leader, or is in use.
-    pub(crate) async fn discard_replica(&self, number: u32, commit: LogIndex) {
+    /// Does nothing and returns false if this replica has accepted a later entry, is the leader, or
+    /// is in use.
+    pub(crate) async fn discard_replica(&self, number: u32, commit: LogIndex) -> bool {
         if self.context.is_closing() || self.is_in_use(number) {
-            return;
+            return false;
         }
         let (sequence, machine, recovered) = {
             let mut group = self.groups.get_mut(number);
             let status = group.core().status();
             if commit < status.last || group.is_leader() {
-                return; // A quorum may depend on the entries that it has accepted since.
+                return false; // A quorum may depend on the entries that it has accepted since.
             }
             group.begin_install();
             let discarded_upto = commit.max(group.machine().discarded_upto);
@@ -57,7 +58,7 @@ impl SnapshotReceiver {
         // Tell it again, because earlier accepts may have been reported durable during the flush.
         observe(self.context.replica(), number, || Fact::DataDiscarded);
         if self.clear_shard(number).await.is_none() {
-            return;
+            return false;
         }
         let voters = recovered.snapshot.configuration.clone();
         let core =
@@ -65,6 +66,7 @@ impl SnapshotReceiver {
         let mut group = self.groups.get_mut(number);
         group.reset(core, machine);
         tracing::info!(group = number, "discarded the local replica of a shard");
+        true
     }
 
     /// Whether the replica is being read for a snapshot or a catch-up, or is receiving or
@@ -74,6 +76,6 @@ impl SnapshotReceiver {
 
         let is_arriving =
             self.are_snapshots_arriving() && self.inbound.borrow().contains_key(&number);
-        group.is_installing() || group.has_readers() || is_arriving
+        !group.is_whole() || group.has_readers() || is_arriving
     }
 }

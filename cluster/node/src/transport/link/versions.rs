@@ -5,6 +5,8 @@
 
 use std::cell::Cell;
 
+use evenkeel_core::consensus::ReplicaId;
+use evenkeel_core::placement::catalog::VERSION_LIVE_COPIES;
 use evenkeel_wire::peer::messages::Hello;
 
 use super::{Link, Peers};
@@ -21,6 +23,13 @@ impl Peers {
     /// Returns the highest cluster version that a member supports, or `None` if it is not connected.
     pub(crate) fn supported_version(&self, name: &str) -> Option<u32> {
         self.link(name).filter(|link| link.is_responsive()).map(|link| link.reported.version.get())
+    }
+
+    /// Returns whether a peer's release can receive a live copy. The cluster version does not matter, because earlier
+    /// releases can read all that it stores.
+    pub(crate) fn takes_live_copies(&self, replica: ReplicaId) -> bool {
+        let links = self.by_replica.borrow();
+        links.get(&replica).is_some_and(|link| VERSION_LIVE_COPIES <= link.reported.version.get())
     }
 
     /// Returns whether every connected member has been heard since this time, so that
