@@ -34,15 +34,15 @@ impl Storage {
         if !shards.are_ranges() {
             let store = self.stores.get(keyspace);
             // A store that is shrinking to a lower budget still has values to evict.
-            return (store.bytes_used(), store.enforced_bytes_max());
+            return (needed_bytes(&store), store.enforced_bytes_max());
         }
         let stores = shards.by_store().map(|it| self.stores.get(it.store()));
         let Some(budget) = self.budget_of_ranges(keyspace) else {
-            let uses = stores.map(|it| (it.bytes_used(), it.enforced_bytes_max()));
+            let uses = stores.map(|it| (needed_bytes(&it), it.enforced_bytes_max()));
             return uses.max_by_key(|(used, max)| (max < used, *used)).unwrap_or_default();
         };
-        let full = stores.filter(|it| it.enforced_bytes_max() < it.bytes_used());
-        (full.map(|it| it.bytes_used()).sum(), budget)
+        let full = stores.filter(|it| it.enforced_bytes_max() < needed_bytes(it));
+        (full.map(|it| needed_bytes(&it)).sum(), budget)
     }
 
     /// Returns `None` if the memory pool treats each range like a keyspace.
@@ -54,4 +54,15 @@ impl Storage {
             None => Some(table.memory_bytes_max(&settings)),
         }
     }
+}
+
+/// Returns the memory of a store, without an excess that its next write removes by evicting values. A checkpoint, for
+/// one, makes the store grow without a write.
+fn needed_bytes(store: &Store) -> u64 {
+    let used_bytes = store.bytes_used();
+    let bytes_max = store.enforced_bytes_max();
+    if used_bytes <= bytes_max {
+        return used_bytes;
+    }
+    bytes_max.max(used_bytes - store.usage().evictable_bytes)
 }

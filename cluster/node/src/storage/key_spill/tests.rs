@@ -192,6 +192,21 @@ fn the_memory_budget_holds_with_more_keys_than_fit() {
     });
 }
 
+#[test]
+fn a_store_that_has_values_to_evict_is_not_full() {
+    runtime::block_on(async {
+        let node = start(&common::cluster(1, 1), &MemoryDisk::new(), 16 << 20).await;
+        let value = "v".repeat(500_000);
+        for key in 0..4 {
+            assert_eq!(run(&node, &["SET", &format!("k{key}"), &value]).await, Reply::OK);
+        }
+
+        node.storage.store_mut().set_reserved(15 << 20);
+        assert!(16 << 20 < node.storage.store().bytes_used());
+        assert_eq!(run(&node, &["SET", "next", "1"]).await, Reply::OK);
+    });
+}
+
 async fn create(node: &Rc<Node>, mode: Mode, options: KeyspaceOptions) -> u8 {
     let change = KeyspaceChange::Create { name: "other".to_owned(), mode, options };
     Rc::clone(node).change_keyspace(change).await.unwrap();
