@@ -124,9 +124,9 @@ planted_bugs! {
 
     // Live copies
     /// A key that is deleted after it was sent stays in the copy.
-    CopyMissesDeletes => "node/copy-misses-deletes",
+    LiveCopyMissesDeletes => "node/live-copy-misses-deletes",
     /// A replica follows its leader before a checkpoint has recorded its copy.
-    CopyBeforeCheckpoint => "node/copy-before-checkpoint",
+    LiveCopyBeforeCheckpoint => "node/live-copy-before-checkpoint",
 
     // Scripts
     /// A script that was stopped keeps its writes.

@@ -64,7 +64,9 @@ impl CopyCursor {
         for operation in batch.operations() {
             let (key, value_size) = match operation {
                 Operation::Put { key, value, .. } => (key, value.len()),
-                Operation::Delete { .. } if PlantedBug::CopyMissesDeletes.is_planted() => continue,
+                Operation::Delete { .. } if PlantedBug::LiveCopyMissesDeletes.is_planted() => {
+                    continue;
+                }
                 Operation::Delete { key } => (key, 0),
             };
             if !self.has_failed && (slots::slot(key), store.rank(key)) < self.position() {

@@ -51,8 +51,7 @@ impl Application {
         };
         let replies = self.client.ask_all(numbers.clone().map(read));
         for (number, reply) in numbers.zip(replies) {
-            let written_count = self.key_count;
-            assert!(reply == Reply::Bulk(value_of(number)), "key {number} of {written_count}");
+            assert_eq!(reply, Reply::Bulk(value_of(number)), "key {number} of {}", self.key_count);
         }
     }
 

@@ -281,7 +281,7 @@ impl Transfer {
 
         let checkpoints_begun = groups.get(self.number).checkpoints();
         groups.get_mut(self.number).finish_copy(copy.clone());
-        if !PlantedBug::CopyBeforeCheckpoint.is_planted() {
+        if !PlantedBug::LiveCopyBeforeCheckpoint.is_planted() {
             while groups.get(self.number).checkpoints() == checkpoints_begun {
                 storage.request_checkpoint();
                 self.pause().await?;
