@@ -269,13 +269,16 @@ impl Group {
         }
     }
 
-    /// Invalidates all snapshot views. Must be called before the group's keys are replaced or
-    /// discarded.
+    /// Invalidates all snapshot views and cursors. Must be called before the group's keys are
+    /// replaced or discarded.
     pub(crate) fn invalidate_views(&mut self) {
         for view in self.views.drain(..) {
             if let Some(view) = view.upgrade() {
                 view.invalidate();
             }
+        }
+        for cursor in self.cursors.drain(..).filter_map(|cursor| cursor.upgrade()) {
+            cursor.borrow_mut().invalidate();
         }
     }
 
@@ -339,7 +342,7 @@ impl Group {
         view
     }
 
-    /// Opens the cursor of a live copy. It is valid while this replica stays the leader.
+    /// Opens the cursor of a live copy.
     pub(crate) fn open_cursor(&mut self, slots: Range<u16>) -> Rc<RefCell<CopyCursor>> {
         let cursor = Rc::new(RefCell::new(CopyCursor::new(slots)));
         self.cursors.retain(|cursor| cursor.strong_count() != 0);

@@ -75,11 +75,16 @@ impl CopyCursor {
         }
 
         if CHANGED_KEY_BYTES_MAX < self.changed_key_bytes {
-            *self = CopyCursor { has_failed: true, ..CopyCursor::new(0..0) };
+            self.invalidate();
         }
     }
 
-    /// Returns whether too many keys have changed to be remembered.
+    /// Makes the cursor fail, and frees its memory.
+    pub(crate) fn invalidate(&mut self) {
+        *self = CopyCursor { has_failed: true, ..CopyCursor::new(0..0) };
+    }
+
+    /// Returns whether the shard's keys were replaced, or too many have changed to be remembered.
     pub(crate) fn has_failed(&self) -> bool {
         self.has_failed
     }

@@ -25,7 +25,7 @@ use super::{CHUNK_BYTES, SnapshotSender, Stream};
 use crate::context::{PLACEMENT_GROUP, keyspace_of};
 use crate::diagnostics::buggify::{BuggifyPoint, buggify_at};
 use crate::diagnostics::counters::count;
-use crate::encoding::entry::{LeaderTerm, put_bytes};
+use crate::encoding::entry::put_bytes;
 use crate::snapshot::DELETED_VERSION;
 use crate::state_machine::{CopyCursor, CopyPart};
 use crate::storage::Hold;
@@ -51,7 +51,6 @@ const STALLED_US_MIN: u64 = 2_000_000;
 struct Transfer<'a> {
     sender: &'a SnapshotSender,
     number: u32,
-    term: LeaderTerm,
     cursor: &'a RefCell<CopyCursor>,
     /// The size of the scan's share of a chunk.
     scan_bytes: usize,
@@ -80,7 +79,6 @@ impl SnapshotSender {
         let transfer = Transfer {
             sender: self,
             number,
-            term: self.groups.get(number).term(),
             cursor: &cursor,
             scan_bytes: if is_key_by_key { 256 } else { CHUNK_BYTES },
         };
@@ -155,11 +153,14 @@ impl Transfer<'_> {
         Some(hold)
     }
 
-    /// Returns `None` if the copy cannot go on.
+    /// Returns `None` if the copy cannot go on. It outlasts this replica's leadership, because a quorum may be
+    /// waiting for it. A later leader's snapshot ends it on the receiver.
     fn take_part(&self) -> Option<CopyPart> {
-        let group = self.sender.groups.get(self.number);
         let mut cursor = self.cursor.borrow_mut();
-        if !group.is_leader() || group.term() != self.term || cursor.has_failed() {
+        if cursor.has_failed()
+            || self.sender.placement.is_dropped(self.number)
+            || !self.sender.groups.get(self.number).is_whole()
+        {
             return None;
         }
 
