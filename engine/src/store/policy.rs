@@ -18,12 +18,14 @@
 //! of their arrival. The published S3-FIFO examines Main only when an item enters it. A key that is
 //! written once, such as a session, does not come back after a miss, so Main would keep its old
 //! items for ever. Here a miss of a key in the ghost queue has an item of Main examined either way.
+//! Until the cache is full, a key that is stored after a miss also enters Main, or a loop over more
+//! keys than fit would pass through Young without a hit.
 //!
 //! Invariant: a hit writes at most the usage byte, and nothing once that has reached its maximum.
 
 use self::auto::Auto;
 use self::frequent::FrequentKeys;
-use self::history::History;
+use self::history::{History, RecentMisses};
 use self::sketch::Sketch;
 use super::arena::Queue;
 
@@ -149,6 +151,8 @@ impl Rule {
 pub(super) struct Policy {
     rule: Rule,
     history: History,
+    /// The misses before the first eviction.
+    first_misses: RecentMisses,
     /// The misses of evicted keys for which no item has entered Main or been examined there.
     open_miss_count: usize,
     /// The items of Main that were examined for misses since the last eviction.
@@ -167,6 +171,7 @@ impl Policy {
         Policy {
             rule,
             history: History::new(),
+            first_misses: RecentMisses::new(),
             open_miss_count: 0,
             miss_streak: 0,
             sketch: Sketch::new(),
@@ -254,6 +259,9 @@ impl Policy {
 
     /// Records that a reader did not find a key's value in memory. The cache holds `len` items.
     pub(super) fn record_miss(&mut self, hash: u64, len: usize) {
+        if !self.is_full {
+            self.first_misses.insert(hash);
+        }
         if self.history.record_miss(hash) {
             self.open_miss_count = len.min(self.open_miss_count + 1);
         }
@@ -276,7 +284,11 @@ impl Policy {
                 self.open_miss_count = self.open_miss_count.saturating_sub(1);
                 Queue::Main
             }
-            Rule::S3Fifo(_) => Queue::Young,
+            Rule::S3Fifo(_) if self.is_full => Queue::Young,
+            Rule::S3Fifo(_) => match self.first_misses.take(hash) {
+                true => Queue::Main,
+                false => Queue::Young,
+            },
         }
     }
 

@@ -8,6 +8,7 @@
 //! Invariant: memory use is bounded by `ITEMS_MAX` and by a fraction of the budget, whatever the
 //! number of keys. A key outside the sample costs one comparison.
 
+use super::history::RecentMisses;
 use super::shadow::{ITEM_BYTES, Shadow};
 use super::{LFU_YOUNG_PERCENT, Rule, S3_YOUNG_PERCENT};
 
@@ -30,6 +31,9 @@ const REQUESTS_MIN: u64 = 500;
 const LEAD_PER_MILLE: f64 = 4.0;
 /// Minimum lead for a switch, in standard deviations of the difference (McNemar's test).
 const LEAD_DEVIATIONS: f64 = 3.0;
+/// Clients count as storing a key after a miss if they do so for one miss in this many. Others are for keys that
+/// never exist.
+const REFILL_PARTS: u64 = 16;
 
 /// The state of the adaptive policy.
 pub(super) struct Auto {
@@ -46,6 +50,15 @@ pub(super) struct Auto {
     /// Number of requests, decayed like the scores.
     requests: f64,
     requests_in_round: u64,
+    refills: Refills,
+}
+
+/// Notices whether clients store a key after they have missed it. They do not with sessions.
+struct Refills {
+    misses: RecentMisses,
+    /// Both counts are halved after each round.
+    miss_count: u64,
+    refill_count: u64,
 }
 
 /// Counts over all rounds, halved after each round.
@@ -66,6 +79,7 @@ impl Auto {
             active: 0,
             requests: 0.0,
             requests_in_round: 0,
+            refills: Refills { misses: RecentMisses::new(), miss_count: 0, refill_count: 0 },
         }
     }
 
@@ -82,8 +96,13 @@ impl Auto {
     /// Records a lookup of a sampled key. `size` is its item size if the real cache holds it.
     pub(super) fn record_lookup(&mut self, hash: u64, size: Option<u32>) {
         let (hash, mut outcomes) = (self.in_sample(hash), [false; CANDIDATES.len()]);
+        if size.is_none() {
+            self.refills.record_miss(hash);
+        }
+
+        let refill_size = size.filter(|_| self.refills.are_usual());
         for (shadow, hit) in self.shadows.iter_mut().zip(&mut outcomes) {
-            *hit = shadow.lookup(hash, size);
+            *hit = shadow.lookup(hash, refill_size);
         }
         for (score, hit) in self.scores.iter_mut().zip(outcomes) {
             score.hits += f64::from(u8::from(hit));
@@ -97,6 +116,7 @@ impl Auto {
     /// Records that a sampled key was stored.
     pub(super) fn record_store(&mut self, hash: u64, size: u32) {
         let hash = self.in_sample(hash);
+        self.refills.record_store(hash);
         self.shadows.iter_mut().for_each(|shadow| shadow.store(hash, size));
         self.drop_overgrown();
     }
@@ -154,10 +174,31 @@ impl Auto {
             score.differences /= 2.0;
         }
         self.requests /= 2.0;
+        self.refills.halve();
         if is_ahead {
             self.active = best;
             self.scores.iter_mut().for_each(|score| score.differences = 0.0);
         }
         is_ahead.then(|| CANDIDATES[best])
+    }
+}
+
+impl Refills {
+    fn record_miss(&mut self, hash: u64) {
+        self.misses.insert(hash);
+        self.miss_count += 1;
+    }
+
+    fn record_store(&mut self, hash: u64) {
+        self.refill_count += u64::from(self.misses.take(hash));
+    }
+
+    fn are_usual(&self) -> bool {
+        self.miss_count < REFILL_PARTS * self.refill_count
+    }
+
+    fn halve(&mut self) {
+        self.miss_count /= 2;
+        self.refill_count /= 2;
     }
 }

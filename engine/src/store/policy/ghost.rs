@@ -61,7 +61,7 @@ impl Ghost {
 }
 
 /// Returns a non-zero fingerprint; zero marks an empty entry.
-fn fingerprint(hash: u64) -> u16 {
+pub(super) fn fingerprint(hash: u64) -> u16 {
     ((hash >> 44) as u16).max(1)
 }
 

@@ -2,7 +2,7 @@
 //!
 //! Invariant: only an eviction allocates, so a lookup cannot exceed the budget.
 
-use super::ghost::Ghost;
+use super::ghost::{Ghost, fingerprint};
 
 /// One eviction in this many is remembered for longer, so that a cache keeps a part of a loop over
 /// more keys than it holds.
@@ -11,6 +11,8 @@ const DISTANT_INTERVAL: u64 = 256;
 const DISTANT_PARTS: usize = 16;
 /// The number of missed keys, likewise. They need to last only until the client stores them again.
 const MISSED_PARTS: usize = 8;
+/// Few other misses come between a miss and the write that follows it.
+const RECENT_MISS_COUNT: usize = 256;
 
 pub(super) struct History {
     recent: Ghost,
@@ -67,5 +69,28 @@ impl History {
 
     fn was_evicted(&self, hash: u64) -> bool {
         self.recent.remembers(hash) || self.distant.remembers(hash)
+    }
+}
+
+/// The latest misses of any keys. It has a fixed size, so that a lookup allocates nothing.
+pub(super) struct RecentMisses([u16; RECENT_MISS_COUNT]);
+
+impl RecentMisses {
+    pub(super) fn new() -> RecentMisses {
+        RecentMisses([0; RECENT_MISS_COUNT])
+    }
+
+    pub(super) fn insert(&mut self, hash: u64) {
+        self.0[hash as usize % RECENT_MISS_COUNT] = fingerprint(hash);
+    }
+
+    /// Returns whether a key was missed, and forgets that.
+    pub(super) fn take(&mut self, hash: u64) -> bool {
+        let entry = &mut self.0[hash as usize % RECENT_MISS_COUNT];
+        let was_missed = *entry == fingerprint(hash);
+        if was_missed {
+            *entry = 0;
+        }
+        was_missed
     }
 }

@@ -53,8 +53,8 @@ impl Shadow {
         self.items.len() as u64 * ITEM_BYTES + self.policy.bytes()
     }
 
-    /// Simulates a lookup and returns whether it hits. `size` is set if the real cache hit. No
-    /// `store` follows in that case, so a miss here inserts the item itself.
+    /// Simulates a lookup and returns whether it hits. `size` is set if the real cache hit, and the
+    /// client would have stored the key otherwise. No `store` follows, so a miss here inserts it.
     pub(super) fn lookup(&mut self, hash: u64, size: Option<u32>) -> bool {
         self.policy.record_access(hash);
         let rule = self.policy.rule();

@@ -17,6 +17,7 @@ struct Reference {
     ghost: Vec<u64>,
     remembered: usize,
     eviction_count: usize,
+    is_full: bool,
     /// The key of every 256th eviction. A cache this small has space for one.
     distant: Option<u64>,
 }
@@ -32,6 +33,7 @@ impl Reference {
             ghost,
             remembered: 0,
             eviction_count: 0,
+            is_full: false,
             distant: None,
         }
     }
@@ -50,11 +52,12 @@ impl Reference {
         let young_max = self.capacity / 10;
         let to_young = match self.rule {
             Rule::S3Fifo(_) if self.ghost[..self.remembered].contains(&key) => false,
-            Rule::S3Fifo(_) => self.distant != Some(key),
+            Rule::S3Fifo(_) => self.is_full && self.distant != Some(key),
             _ => false,
         };
         if to_young { &mut self.young } else { &mut self.main }.push_back((key, 0));
         while self.capacity < self.young.len() + self.main.len() {
+            self.is_full = true;
             if self.main.is_empty() || young_max < self.young.len() {
                 self.leave_young();
             } else {
@@ -290,4 +293,26 @@ fn repeated_misses_of_one_key_evict_nothing_from_main() {
 fn s3_fifo_keeps_a_part_of_a_loop_over_four_times_its_size() {
     let keys = (0..100).flat_map(|_| 0..801);
     assert!(5_000 < hits(Eviction::S3Fifo, 200, keys));
+}
+
+#[test]
+fn a_loop_has_hits_from_its_second_pass_on() {
+    for eviction in [Eviction::S3Fifo, Eviction::Auto] {
+        let hit_count = hits(eviction, 1000, (0..6).flat_map(|_| 0..4000));
+        assert!(5 * 800 < hit_count, "{eviction:?}: {hit_count}");
+    }
+}
+
+/// A shadow cache that stored the sessions that it missed would fill Main with them, and lose to `lru`.
+#[test]
+fn auto_keeps_its_policy_for_sessions() {
+    let mut cache = Cache(run_workload(Eviction::Auto, 10_000, std::iter::empty()));
+    for key in 0..20_000 {
+        cache.write(key..key + 1);
+        (0..3).for_each(|_| _ = cache.read(key..key + 1));
+    }
+
+    cache.write(100_000..105_000);
+    let hit_count = cache.run_sessions(100_000..200_000, 5000);
+    assert!(93_000 < hit_count, "{hit_count}");
 }
