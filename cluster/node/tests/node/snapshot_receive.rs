@@ -164,6 +164,7 @@ impl Sender {
             from,
             to,
             slot: log_index,
+            state: vec![0].into(), // Without any, it would be a live copy.
             ..SnapshotBegin::default()
         };
         sender.send(&Frame::SnapshotBegin(begin)).await;
