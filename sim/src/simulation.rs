@@ -242,7 +242,7 @@ pub async fn run(plan: Plan, run_options: RunOptions) -> Report {
     let world = begin(plan, run_options);
     fault_effects::begin(&world);
     nonces::install();
-    preparation::set_initial_version(&world);
+    preparation::imitate_earlier_release(&world);
     hosts::start_all(&world);
     drop(runtime::spawn(monitor::run(Rc::clone(&world))));
     let run_phases = async {

@@ -10,7 +10,10 @@ use crate::simulation::{World, host_name, world};
 use crate::workloads::keyspaces::probe::Probe;
 
 /// Call before the nodes start.
-pub(crate) fn set_initial_version(world: &World) {
+pub(crate) fn imitate_earlier_release(world: &World) {
+    if world.plan.knobs.setting(Setting::LiveCopies) == Some(0) {
+        evenkeel_node::observe::disable_live_copies();
+    }
     if let Some(version) = world.plan.knobs.setting(Setting::ClusterVersion) {
         evenkeel_node::observe::set_initial_version(version as u32);
     }

@@ -27,10 +27,12 @@ pub(crate) enum Setting {
     ZoneLatencyMs,
     /// One of those zones is then cut off for this many seconds.
     ZoneOutageS,
+    /// With 0, nodes send no live copies, as during an upgrade from a release that has none.
+    LiveCopies,
 }
 
 impl Setting {
-    const ALL: [Setting; 8] = [
+    const ALL: [Setting; 9] = [
         Setting::Voters,
         Setting::ClusterVersion,
         Setting::ClientsTimes,
@@ -39,6 +41,7 @@ impl Setting {
         Setting::FailureTimeoutMs,
         Setting::ZoneLatencyMs,
         Setting::ZoneOutageS,
+        Setting::LiveCopies,
     ];
 
     pub(crate) fn name(self) -> &'static str {
@@ -51,6 +54,7 @@ impl Setting {
             Setting::FailureTimeoutMs => "failure_timeout_ms",
             Setting::ZoneLatencyMs => "zone_latency_ms",
             Setting::ZoneOutageS => "zone_outage_s",
+            Setting::LiveCopies => "live_copies",
         }
     }
 
@@ -64,6 +68,7 @@ impl Setting {
             Setting::FailureTimeoutMs => 250..=5_000,
             Setting::ZoneLatencyMs => 20..=150,
             Setting::ZoneOutageS => 1..=3_600,
+            Setting::LiveCopies => 0..=1,
         }
     }
 

@@ -25,6 +25,7 @@ use super::{CHUNK_BYTES, SnapshotSender, Stream};
 use crate::context::{PLACEMENT_GROUP, keyspace_of};
 use crate::diagnostics::buggify::{BuggifyPoint, buggify_at};
 use crate::diagnostics::counters::count;
+use crate::diagnostics::observe::sends_live_copies;
 use crate::encoding::entry::put_bytes;
 use crate::snapshot::DELETED_VERSION;
 use crate::state_machine::{CopyCursor, CopyPart};
@@ -66,7 +67,8 @@ impl SnapshotSender {
         let is_wanted = || {
             has_failed || self.is_large(number) || buggify_at(BuggifyPoint::SpillAll, "live-copy")
         };
-        number != PLACEMENT_GROUP && self.peers.takes_live_copies(to) && is_wanted()
+        let is_possible = self.peers.takes_live_copies(to) && sends_live_copies();
+        number != PLACEMENT_GROUP && is_possible && is_wanted()
     }
 
     /// Sends all frames of a live copy. The caller should hold no pin.
