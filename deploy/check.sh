@@ -37,7 +37,7 @@ render_manifests() {
 
 check_chart() {
     local all=(--set "replicas=5,thrift.enabled=true,backup.enabled=true,encryption.secretName=key,scaleDown.forceJob=true")
-    all+=(--set "purpose=cache,ipv6=true,redis.enabled=true,config.tls.client_certificates=required")
+    all+=(--set "purpose=cache,ipv6=true,redis.enabled=true,sentinel.enabled=true,config.tls.client_certificates=required")
     helm lint --quiet --strict --kube-version "$KUBERNETES.0" "$CHART"
     render_manifests | diff --unified --ignore-blank-lines "$MANIFESTS" -
     render_manifests --set redis.enabled=true | diff --unified --ignore-blank-lines "$REDIS_MANIFESTS" -
@@ -75,6 +75,7 @@ lint() {
     check hadolint hadolint deploy/docker/Dockerfile
     check docker-compose docker-compose --file deploy/docker/compose.yaml config --quiet
     check docker-compose docker-compose --file=deploy/docker/compose{,.memory,.redis}.yaml config --quiet
+    check docker-compose docker-compose --file=deploy/docker/compose{,.memory,.sentinel}.yaml config --quiet
     check promtool promtool check config --syntax-only deploy/docker/prometheus.yaml
     check haproxy haproxy -c -f deploy/haproxy/haproxy.cfg
     check helm check_chart

@@ -78,9 +78,16 @@ Parameters:
     Description: Opens port 6379 of the load balancer for Redis applications. Set it to true for a new stack.
     Default: "false"
     AllowedValues: ["true", "false"]
+  # It must stay out of the user data too.
+  SentinelEnabled:
+    Type: String
+    Description: Opens ports 26379 and 6379 of each node for Sentinel clients. Then run aws-setup-node with SENTINEL_ENABLED=true on each node.
+    Default: "false"
+    AllowedValues: ["true", "false"]
 
 Conditions:
   HasRedisPort: !Equals [!Ref RedisEnabled, "true"]
+  HasSentinelPort: !Equals [!Ref SentinelEnabled, "true"]
   HasEgressCidr: !Not [!Equals [!Ref EgressCidr, ""]]
 
 Rules:
@@ -91,6 +98,11 @@ Rules:
           - !Not [!Equals [!Ref Zone1, !Ref Zone3]]
           - !Not [!Equals [!Ref Zone2, !Ref Zone3]]
         AssertDescription: The three zones must differ.
+  SentinelNeedsRedis:
+    RuleCondition: !Equals [!Ref SentinelEnabled, "true"]
+    Assertions:
+      - Assert: !Equals [!Ref RedisEnabled, "true"]
+        AssertDescription: The Sentinel port needs the Redis port. Set RedisEnabled to true.
 
 Resources:
   BalancerSecurityGroup:
@@ -375,6 +387,27 @@ Resources:
       DefaultActions:
         - Type: forward
           TargetGroupArn: !Ref Targets6379
+
+  # Sentinel names the nodes, so its clients do not use the load balancer.
+  SentinelIngress6379:
+    Type: AWS::EC2::SecurityGroupIngress
+    Condition: HasSentinelPort
+    Properties:
+      GroupId: !Ref NodeSecurityGroup
+      CidrIp: !Ref ClientCidr
+      IpProtocol: tcp
+      FromPort: 6379
+      ToPort: 6379
+
+  SentinelIngress26379:
+    Type: AWS::EC2::SecurityGroupIngress
+    Condition: HasSentinelPort
+    Properties:
+      GroupId: !Ref NodeSecurityGroup
+      CidrIp: !Ref ClientCidr
+      IpProtocol: tcp
+      FromPort: 26379
+      ToPort: 26379
 
 Outputs:
   Host:

@@ -1,5 +1,6 @@
 """What the deployment tests share. EVENKEEL_TEST_BINARY names the binary under test."""
 
+import contextlib
 import itertools
 import os
 import shutil
@@ -70,15 +71,30 @@ def create_secrets(directory, hosts):
     run(BINARY, "auth", "key", "new-admin", directory / "admin.key")
 
 
-def redis_accepts(host, secrets, *commands, certificate="node-1"):
-    """Returns whether the Redis port answers each of the admin's commands with OK."""
+@contextlib.contextmanager
+def send_as_admin(host, port, secrets, commands, certificate):
+    """Logs in and sends the commands. Yields the replies as a file, beginning with that of the login."""
     context = ssl.create_default_context(cafile=secrets / "ca.pem")
     context.load_cert_chain(secrets / f"{certificate}.pem", secrets / f"{certificate}.key")
     commands = (f"AUTH {(secrets / 'admin.key').read_text().strip()}", *commands)
-    with context.wrap_socket(socket.create_connection((host, 6379), 30), server_hostname=host) as connection:
+    with context.wrap_socket(socket.create_connection((host, port), 30), server_hostname=host) as connection:
         connection.sendall("".join(f"{it}\r\n" for it in commands).encode())
         with connection.makefile() as replies:
-            return all(replies.readline() == "+OK\n" for _ in commands)
+            yield replies
+
+
+def redis_accepts(host, secrets, *commands, certificate="node-1"):
+    """Returns whether the Redis port answers each of the admin's commands with OK."""
+    with send_as_admin(host, 6379, secrets, commands, certificate) as replies:
+        return all(replies.readline() == "+OK\n" for _ in range(1 + len(commands)))
+
+
+def sentinel_master(host, secrets, certificate="node-1"):
+    """Returns the HOST:PORT that the Sentinel port names, or None."""
+    with send_as_admin(host, 26379, secrets, ["SENTINEL GET-MASTER-ADDR-BY-NAME mymaster"], certificate) as replies:
+        if [replies.readline(), replies.readline()] != ["+OK\n", "*2\n"]:
+            return None
+        return ":".join([replies.readline().strip() for _ in range(4)][1::2])
 
 
 def selects_database(host, secrets):

@@ -8,7 +8,7 @@ import sys
 import threading
 
 import yaml
-from common import BINARY, ROOT, create_secrets, loopback_addresses, redis_accepts, run, wait_until
+from common import BINARY, ROOT, create_secrets, loopback_addresses, redis_accepts, run, sentinel_master, wait_until
 
 
 def test_the_role_installs_is_idempotent_and_upgrades_one_node_at_a_time(packages, tmp_path):
@@ -22,6 +22,7 @@ def test_the_role_installs_is_idempotent_and_upgrades_one_node_at_a_time(package
         "evenkeel_service_manager": "start-stop-daemon",
         "evenkeel_cluster_id": 7,
         "evenkeel_purpose": "cache",
+        "evenkeel_sentinel_enabled": True,
         "evenkeel_secrets_dir": str(tmp_path / "secrets"),
         "evenkeel_listen_address": "{{ evenkeel_host }}",
         "evenkeel_disk_max": "1 GiB",
@@ -69,6 +70,8 @@ def test_the_role_installs_is_idempotent_and_upgrades_one_node_at_a_time(package
         redis = (hosts["node-2"], tmp_path / "secrets")
         wait_until("the Redis port works", lambda: redis_accepts(*redis, "SET key cached", "SELECT 15"), 60)
         assert client("get", "key", "--keyspace=shared").stdout == "cached"
+        addresses = [f"{host}:6379" for host in hosts.values()]
+        wait_until("Sentinel names a host", lambda: sentinel_master(*redis) in addresses, 60)
         # The three nodes share this machine.
         assert yaml.safe_load((tmp_path / "node-1/config/evenkeel.yaml").read_text())["node"]["memory_max"] == "26%"
         first = process_ids()

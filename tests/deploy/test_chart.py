@@ -11,7 +11,17 @@ import urllib.request
 
 import pytest
 import yaml
-from common import BINARY, ENVIRONMENT, ROOT, create_secrets, loopback_addresses, redis_accepts, run, wait_until
+from common import (
+    BINARY,
+    ENVIRONMENT,
+    ROOT,
+    create_secrets,
+    loopback_addresses,
+    redis_accepts,
+    run,
+    sentinel_master,
+    wait_until,
+)
 
 CHART = ROOT / "deploy/helm/evenkeel"
 DOMAIN = "evenkeel-nodes.test.svc.cluster.local"
@@ -243,7 +253,7 @@ def test_probes_jobs_backup_and_restore_work_in_a_hardened_cache(kubelet):
     resources = render(
         *SETTINGS,
         MUTUAL_TLS,
-        "purpose=cache,redis.enabled=true",
+        "purpose=cache,redis.enabled=true,sentinel.enabled=true",
         "cluster.shards=2",
         "config.listen.http_hosts={cache.example.org}",
         "config.firewall.resp.allow={127.0.0.0/8}",
@@ -261,6 +271,8 @@ def test_probes_jobs_backup_and_restore_work_in_a_hardened_cache(kubelet):
     redis = (kubelet.addresses["evenkeel-1"], kubelet.directory / "certs")
     wait_until("the cache works", lambda: redis_accepts(*redis, "SET key cached", "SELECT 15", certificate="jobs"), 60)
     assert kubelet.execute("evenkeel-0", node, "evenkeel get key --keyspace shared").stdout == "cached"
+    pods = [f"{address}:6379" for address in kubelet.addresses.values()]
+    wait_until("Sentinel names a pod", lambda: sentinel_master(*redis, certificate="jobs") in pods, 60)
     wait_until("the check passes", lambda: kubelet.run_job("check", check) == 0)
     assert (kubelet.directory / "evenkeel-0/logs/audit.log").exists()
 
@@ -328,10 +340,10 @@ def test_the_node_knows_the_variable_for_the_delay(tmp_path):
 
 
 def test_every_listener_can_use_ipv6():
-    resources = render("ipv6=true", "thrift.enabled=true", "redis.enabled=true")
+    resources = render("ipv6=true", "thrift.enabled=true", "redis.enabled=true", "sentinel.enabled=true")
     config = resources["ConfigMap", "evenkeel"]["data"]["evenkeel.yaml"]
     listen = yaml.safe_load(config)["listen"]
-    assert all(listen[name].startswith("[::]:") for name in ("resp", "redis", "http", "thrift", "peer"))
+    assert all(listen[name].startswith("[::]:") for name in ("resp", "redis", "sentinel", "http", "thrift", "peer"))
 
 
 @pytest.mark.skipif(not shutil.which("promtool"), reason="promtool is not installed")

@@ -6,7 +6,17 @@ import subprocess
 
 import pytest
 import yaml
-from common import BINARY, ENVIRONMENT, ROOT, create_secrets, loopback_addresses, run, selects_database, wait_until
+from common import (
+    BINARY,
+    ENVIRONMENT,
+    ROOT,
+    create_secrets,
+    loopback_addresses,
+    run,
+    selects_database,
+    sentinel_master,
+    wait_until,
+)
 
 
 def test_both_packages_run_a_cluster_outside_the_checkout(packages, tmp_path):
@@ -45,7 +55,7 @@ def test_the_compose_services_form_a_cluster_that_prometheus_may_scrape(tmp_path
     """Runs the services' commands and variables as processes. Only addresses and paths are adapted."""
     docker = ROOT / "deploy/docker"
     services = yaml.safe_load((docker / "compose.yaml").read_text())["services"]
-    for file in ("compose.memory.yaml", "compose.redis.yaml"):
+    for file in ("compose.memory.yaml", "compose.redis.yaml", "compose.sentinel.yaml"):
         for name, override in yaml.safe_load((docker / file).read_text())["services"].items():
             services[name]["environment"].update(override["environment"])
             assert "mem_limit" in services[name]
@@ -88,6 +98,9 @@ def test_the_compose_services_form_a_cluster_that_prometheus_may_scrape(tmp_path
         wait_until("all nodes answer", lambda: run(BINARY, "status", env=client, check=False).returncode == 0, 60)
         set_up("monitoring-key")
         wait_until("the Redis port works", lambda: selects_database(addresses["node-1"], tmp_path / "secrets"), 60)
+        published = [f"127.0.0.1:{port}" for port in (6379, 6380, 6381)]
+        sentinel = (addresses["node-1"], tmp_path / "secrets")
+        wait_until("Sentinel names a published port", lambda: sentinel_master(*sentinel) in published, 60)
         token = (tmp_path / "monitoring/token").read_text().strip()
         curl = ("curl", "--fail", "--noproxy", "*", "--cacert", tmp_path / "monitoring/ca.pem")
         curl += ("--header", f"authorization: Bearer {token}", f"https://{addresses['node-1']}:8001/metrics")
@@ -130,7 +143,10 @@ def test_the_aws_script_formats_only_a_blank_volume_and_writes_a_valid_configura
         arguments = ("node-2", "evenkeel.internal", 7, "eu-west-1", "prefix", "vol-0abc")
         run(ROOT / "deploy/aws/setup-node", *arguments, env={**variables, **choice})
         (tmp_path / "var/lib/evenkeel/data").mkdir(exist_ok=True)
-        return "redis" in yaml.safe_load((tmp_path / "etc/evenkeel/evenkeel.yaml").read_text())["listen"]
+        return "redis" in listen()
+
+    def listen():
+        return yaml.safe_load((tmp_path / "etc/evenkeel/evenkeel.yaml").read_text())["listen"]
 
     def memory():
         config = yaml.safe_load((tmp_path / "etc/evenkeel/evenkeel.yaml").read_text())
@@ -143,6 +159,21 @@ def test_the_aws_script_formats_only_a_blank_volume_and_writes_a_valid_configura
     assert memory() == separate
     assert set_up(REDIS_ENABLED="true", MEMORY_MAX="1GiB") and set_up()
     assert memory() == ("1GiB", None)
+    assert "sentinel" not in str(listen())
+    assert set_up(SENTINEL_ENABLED="true") and listen()["sentinel_names"] == ["mymaster"]
+    assert set_up(SENTINEL_ENABLED="false", SENTINEL_NAMES="shop,007,null") and "sentinel" not in str(listen())
+    assert set_up(SENTINEL_ENABLED="true")
+    opened = listen()
+    assert opened["sentinel"] == "0.0.0.0:26379" and opened["sentinel_names"] == ["shop", "007", "null"]
+    for choice, message in (
+        ({"REDIS_ENABLED": "false"}, "needs the Redis port"),
+        ({"SENTINEL_ENABLED": "yes"}, "must be true or false"),
+        ({"SENTINEL_NAMES": "a b"}, "must be names"),
+    ):
+        with pytest.raises(AssertionError, match=message):
+            set_up(**choice)
+        assert listen() == opened
+    assert set_up() and listen() == opened
     assert ("mkfs.ext4" in (tmp_path / "calls").read_text()) != has_file_system
     assert len((tmp_path / "etc/fstab").read_text().splitlines()) == 1
     assert (tmp_path / "etc/evenkeel/tls/node.key").stat().st_mode & 0o077 == 0

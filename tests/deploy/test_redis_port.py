@@ -24,14 +24,15 @@ DEPLOY = ROOT / "deploy"
     ],
 )
 def test_the_files_that_an_upgrade_replaces_keep_the_port_closed(path):
-    assert not re.search(r"\b6379\b|redis:", (DEPLOY / path).read_text())
+    assert not re.search(r"\b2?6379\b|redis:|sentinel", (DEPLOY / path).read_text())
 
 
 def test_the_stack_opens_the_port_on_request_and_changes_no_instance():
     template = yaml.load((DEPLOY / "aws/cloudformation.yaml").read_text(), yaml.BaseLoader)
     assert template["Parameters"]["RedisEnabled"]["Default"] == "false"
     resources = template["Resources"]
-    assert [it["Condition"] for it in resources.values() if "6379" in str(it)] == ["HasRedisPort"] * 5
+    conditions = [it["Condition"] for it in resources.values() if "'6379'" in str(it)]
+    assert conditions == ["HasRedisPort"] * 5 + ["HasSentinelPort"]
     assert "redis" not in str(resources["Fn::ForEach::Nodes"]).lower()
 
 

@@ -57,6 +57,17 @@ resource "aws_vpc_security_group_ingress_rule" "direct" {
   to_port           = each.value.port
 }
 
+# Sentinel names the nodes, so its clients do not use the load balancer.
+resource "aws_vpc_security_group_ingress_rule" "sentinel" {
+  for_each          = { for pair in setproduct([6379, 26379], var.client_cidrs) : join(" ", pair) => { port = pair[0], cidr = pair[1] } if var.sentinel_enabled }
+  description       = "Sentinel clients, which reach each node"
+  security_group_id = aws_security_group.node.id
+  cidr_ipv4         = each.value.cidr
+  ip_protocol       = "tcp"
+  from_port         = each.value.port
+  to_port           = each.value.port
+}
+
 resource "aws_vpc_security_group_ingress_rule" "peers" {
   description                  = "From other nodes"
   security_group_id            = aws_security_group.node.id

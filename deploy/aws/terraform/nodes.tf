@@ -82,7 +82,7 @@ resource "aws_instance" "node" {
     curl --fail --silent --show-error --location --retry 10 --output /root/evenkeel.deb '${var.package_url}'
     echo '${var.package_sha256}  /root/evenkeel.deb' | sha256sum --check
     dpkg --install /root/evenkeel.deb
-    MEMORY_MAX=${var.memory_max} REDIS_ENABLED=${var.redis_enabled} /usr/libexec/evenkeel/aws-setup-node ${local.nodes[count.index]} ${var.domain} ${var.cluster_id} ${data.aws_region.current.region} ${var.secret_prefix} ${aws_ebs_volume.data[count.index].id}
+    MEMORY_MAX=${var.memory_max} REDIS_ENABLED=${var.redis_enabled} SENTINEL_ENABLED=${var.sentinel_enabled} SENTINEL_NAMES=${join(",", var.sentinel_names)} /usr/libexec/evenkeel/aws-setup-node ${local.nodes[count.index]} ${var.domain} ${var.cluster_id} ${data.aws_region.current.region} ${var.secret_prefix} ${aws_ebs_volume.data[count.index].id}
   END
 
   metadata_options {
@@ -99,6 +99,16 @@ resource "aws_instance" "node" {
   # A new image, package or type must not restart all nodes at once. Replace one instance at a time.
   lifecycle {
     ignore_changes = [ami, instance_type, user_data]
+
+    precondition {
+      condition     = !var.sentinel_enabled || var.redis_enabled
+      error_message = "The Sentinel port needs the Redis port: set redis_enabled to true."
+    }
+
+    precondition {
+      condition     = !var.sentinel_enabled || !can(regex("/evenkeel_0\\.[1-4]\\.[^/]*$", var.package_url))
+      error_message = "The Sentinel port needs release 0.5.0 or later: set sentinel_enabled to false."
+    }
   }
 
   depends_on = [aws_iam_role_policy.secrets, aws_vpc_security_group_egress_rule.https]

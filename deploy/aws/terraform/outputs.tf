@@ -4,6 +4,6 @@ output "host" {
 }
 
 output "node_hosts" {
-  description = "The nodes, for Prometheus."
+  description = "The nodes, for Prometheus. With sentinel_enabled, their port 26379 is for Sentinel clients."
   value       = aws_route53_record.node[*].name
 }

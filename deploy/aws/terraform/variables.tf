@@ -20,7 +20,7 @@ variable "subnet_ids" {
 }
 
 variable "client_cidrs" {
-  description = "The networks that may reach the load balancer, and the metrics of each node."
+  description = "The networks that may reach the load balancer, the metrics of each node and, with sentinel_enabled, its Sentinel and Redis ports."
   type        = list(string)
 
   validation {
@@ -34,6 +34,25 @@ variable "redis_enabled" {
   type        = bool
   default     = false
   nullable    = false
+}
+
+variable "sentinel_enabled" {
+  description = "Opens ports 26379 and 6379 of each node for Sentinel clients. It needs redis_enabled and release 0.5.0. An existing instance listens there once it is replaced."
+  type        = bool
+  default     = false
+  nullable    = false
+}
+
+variable "sentinel_names" {
+  description = "The service names that SENTINEL MASTERS lists."
+  type        = list(string)
+  default     = ["mymaster"]
+  nullable    = false
+
+  validation {
+    condition     = length(var.sentinel_names) > 0 && alltrue([for name in var.sentinel_names : can(regex("^[A-Za-z0-9._-]{1,128}$", name))])
+    error_message = "Give one or more names of letters, digits, dots, hyphens and underscores."
+  }
 }
 
 variable "egress_cidrs" {

@@ -88,6 +88,13 @@ redis:
   # and if the chart is rendered without access to the cluster.
   enabled: auto
 
+sentinel:
+  # Port 26379, for Sentinel clients inside the Kubernetes cluster. It needs the Redis port and
+  # release 0.5.0. ROLE then answers `slave` on the Redis port of all pods but one.
+  enabled: false
+  # The service names that SENTINEL MASTERS lists. Empty means mymaster.
+  names: []
+
 thrift:
   enabled: false
 

@@ -143,3 +143,56 @@ run "a_replaced_instance_listens_on_the_redis_port" {
     error_message = "The setting must reach the replaced instance, and no other."
   }
 }
+
+run "the_sentinel_port_is_closed_unless_requested" {
+  command = plan
+
+  assert {
+    condition     = length(aws_vpc_security_group_ingress_rule.sentinel) == 0 && strcontains(aws_instance.node[0].user_data, "SENTINEL_ENABLED=false ")
+    error_message = "The Sentinel port is open."
+  }
+}
+
+run "the_sentinel_port_needs_the_redis_port" {
+  command = plan
+
+  variables {
+    sentinel_enabled = true
+  }
+
+  expect_failures = [aws_instance.node]
+}
+
+run "the_sentinel_port_needs_a_release_that_has_it" {
+  command = plan
+
+  variables {
+    redis_enabled    = true
+    sentinel_enabled = true
+    package_url      = "https://packages.example.org/evenkeel_0.4.0_amd64.deb"
+  }
+
+  expect_failures = [aws_instance.node]
+}
+
+run "sentinel_clients_reach_both_ports_of_the_nodes" {
+  variables {
+    redis_enabled    = true
+    sentinel_enabled = true
+    sentinel_names   = ["shop", "queue"]
+  }
+
+  plan_options {
+    replace = [aws_instance.node[0]]
+  }
+
+  assert {
+    condition     = toset([for rule in aws_vpc_security_group_ingress_rule.sentinel : rule.to_port if rule.security_group_id == aws_security_group.node.id]) == toset([6379, 26379])
+    error_message = "Clients cannot reach the addresses that Sentinel names."
+  }
+
+  assert {
+    condition     = [for node in aws_instance.node : strcontains(node.user_data, "SENTINEL_ENABLED=true SENTINEL_NAMES=shop,queue ")] == [true, false, false]
+    error_message = "The setting must reach the replaced instance, and no other."
+  }
+}

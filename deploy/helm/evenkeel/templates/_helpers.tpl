@@ -220,6 +220,21 @@ unknown
 {{ include "evenkeel.config" . | fromYaml | dig "listen" "redis" "" | toString | regexFind "[0-9]+$" }}
 {{- end }}
 
+{{/* The port of `listen.sentinel`, which `config` may set too. Empty if it is closed. */}}
+{{- define "evenkeel.sentinelPort" -}}
+{{- $config := include "evenkeel.config" . | fromYaml -}}
+{{- with dig "listen" "sentinel" "" $config | toString | regexFind "[0-9]+$" -}}
+  {{- if regexMatch `^v?0\.[1-4]\.` (toString $.Values.image.tag) -}}
+    {{- fail "the Sentinel port needs release 0.5.0 or later: set `sentinel.enabled` to false" -}}
+  {{- else if eq (dig "cluster" "mode" "" $config | toString) "redirect" -}}
+    {{- fail "the Sentinel port needs proxy mode: set `sentinel.enabled` to false" -}}
+  {{- else if not (include "evenkeel.redisPort" $) -}}
+    {{- fail "the Sentinel port needs the Redis port: set `redis.enabled` to true" -}}
+  {{- end -}}
+  {{- . -}}
+{{- end -}}
+{{- end }}
+
 {{/*
 Takes the context and a key such as `node.shutdown_delay_ms`. Returns its value in `config` in
 milliseconds, or nothing if it is not set. Like the node, it accepts durations, and keys that are
@@ -300,6 +315,12 @@ listen:
   {{- end }}
   {{- if include "evenkeel.opensRedis" . }}
   redis: "{{ $any }}:6379"
+  {{- end }}
+  {{- if (.Values.sentinel).enabled }}
+  sentinel: "{{ $any }}:26379"
+  {{- with .Values.sentinel.names }}
+  sentinel_names: {{ toJson . }}
+  {{- end }}
   {{- end }}
   http: "{{ $any }}:8001"
   {{- with .Values.ioThreads }}

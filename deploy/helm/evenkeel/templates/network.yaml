@@ -1,5 +1,6 @@
 {{- $name := include "evenkeel.name" . }}
 {{- $redisPort := include "evenkeel.redisPort" . }}
+{{- $sentinelPort := include "evenkeel.sentinelPort" . }}
 apiVersion: v1
 kind: Service
 metadata:
@@ -20,6 +21,9 @@ spec:
     {{- with $redisPort }}
     - { name: redis, port: {{ . }}, targetPort: redis }
     {{- end }}
+    {{- with $sentinelPort }}
+    - { name: sentinel, port: {{ . }}, targetPort: sentinel }
+    {{- end }}
     {{- if .Values.thrift.enabled }}
     - { name: thrift, port: 9001, targetPort: thrift }
     {{- end }}
@@ -39,6 +43,11 @@ spec:
   ports:
     - { name: resp, port: 7001, targetPort: resp }
     - { name: http, port: 8001, targetPort: http }
+    {{- with $sentinelPort }}
+    # Sentinel names the pods by their addresses in this Service.
+    - { name: redis, port: {{ $redisPort }}, targetPort: redis }
+    - { name: sentinel, port: {{ . }}, targetPort: sentinel }
+    {{- end }}
     - { name: peer, port: 17001, targetPort: peer }
 {{- if .Values.networkPolicy.enabled }}
 ---
@@ -67,7 +76,7 @@ spec:
         {{- with .Values.networkPolicy.clients }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
-      ports: [{ port: 7001 }, { port: 8001 }, { port: 9001 }{{ with $redisPort }}, { port: {{ . }} }{{ end }}]
+      ports: [{ port: 7001 }, { port: 8001 }, { port: 9001 }{{ with $redisPort }}, { port: {{ . }} }{{ end }}{{ with $sentinelPort }}, { port: {{ . }} }{{ end }}]
     {{- with .Values.networkPolicy.monitoring }}
     - from:
         {{- toYaml . | nindent 8 }}

@@ -111,6 +111,9 @@ spec:
             {{- with include "evenkeel.redisPort" . }}
             - { name: redis, containerPort: {{ . }} }
             {{- end }}
+            {{- with include "evenkeel.sentinelPort" . }}
+            - { name: sentinel, containerPort: {{ . }} }
+            {{- end }}
             {{- if .Values.thrift.enabled }}
             - { name: thrift, containerPort: 9001 }
             {{- end }}

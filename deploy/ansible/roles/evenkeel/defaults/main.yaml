@@ -21,6 +21,15 @@ evenkeel_redis_port: 6379
 # Whether the port for Redis applications is open: true, false or auto. With auto, a new cluster
 # opens it if its release and its mode allow that, and an existing cluster keeps it as it is.
 evenkeel_redis_enabled: auto
+# Whether the port for Sentinel clients is open. It needs the Redis port and release 0.5.0. ROLE then
+# answers `slave` on the Redis port of all nodes but one.
+evenkeel_sentinel_enabled: false
+evenkeel_sentinel_port: 26379
+# The service names that SENTINEL MASTERS lists.
+evenkeel_sentinel_names: [mymaster]
+# Host variables for a node behind NAT: the HOST:PORT at which Sentinel clients reach its two ports.
+evenkeel_announce_redis: ""
+evenkeel_announce_sentinel: ""
 
 # One memory limit for the node: a size, a percentage, none for separate budgets, or auto. With auto,
 # the nodes of a new cluster use 80% of their machine, and an existing node keeps its setting.

@@ -74,6 +74,9 @@
 - name: Decide whether the Redis port is open
   ansible.builtin.import_tasks: redis_port.yaml
 
+- name: Check the Sentinel port
+  ansible.builtin.import_tasks: sentinel_port.yaml
+
 - name: Write the configuration, if the new release accepts it
   ansible.builtin.template:
     src: evenkeel.yaml.j2

@@ -23,7 +23,7 @@
 # A node exits if the port is in use, so check it before any node stops.
 - name: Check that the Redis port is free
   ansible.builtin.wait_for:
-    host: '{{ {"0.0.0.0": "127.0.0.1", "[::]": "::1"}.get(evenkeel_listen_address, evenkeel_listen_address) | trim("[]") }}'
+    host: "{{ evenkeel_local_address }}"
     port: "{{ evenkeel_redis_port }}"
     state: stopped
     timeout: 2

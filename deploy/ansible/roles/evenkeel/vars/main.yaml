@@ -3,6 +3,8 @@ evenkeel_release_dir: "{{ evenkeel_install_dir }}/releases/{{ evenkeel_tarball_f
 evenkeel_binary: "{{ evenkeel_install_dir }}/current/evenkeel"
 evenkeel_config_file: "{{ evenkeel_config_dir }}/evenkeel.yaml"
 evenkeel_own_host: "{{ evenkeel_host | default(ansible_host) | default(inventory_hostname) }}"
+# The address at which a host reaches its own listeners.
+evenkeel_local_address: '{{ {"0.0.0.0": "127.0.0.1", "[::]": "::1"}.get(evenkeel_listen_address, evenkeel_listen_address) | trim("[]") }}'
 evenkeel_pid_file: "{{ evenkeel_install_dir }}/evenkeel.pid"
 # After its delay, a node stops within node.shutdown_timeout_ms, but handovers may take 45 seconds.
 # Releases before 0.4.0 have neither key.
