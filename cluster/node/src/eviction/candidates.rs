@@ -14,8 +14,9 @@ use evenkeel_engine::Location;
 use evenkeel_engine::store::Store;
 
 use super::Caches;
+use super::copied_keys::CopiedKeys;
 use super::requests::Freed;
-use super::shortage::Shortage;
+use super::shortage::{Level, Shortage};
 use crate::context::keyspace_of;
 use crate::encoding::entry::{Context, context};
 use crate::evaluation::hidden_keys::{chunks_of, is_hidden};
@@ -62,6 +63,7 @@ pub(super) struct Candidates<'a> {
     segment_count: usize,
     /// For each keyspace with `volatile-ttl`, the longest TTL that it evicts, in milliseconds.
     ttl_limits_ms: BTreeMap<KeyspaceId, u64>,
+    copied_keys: CopiedKeys,
 }
 
 /// The segment that is being read.
@@ -84,18 +86,39 @@ impl<'a> Candidates<'a> {
             futile_count: 0,
             segment_count: 1,
             ttl_limits_ms: BTreeMap::new(),
+            copied_keys: CopiedKeys::default(),
         }
+    }
+
+    /// Takes samples of the versions in new snapshots, by group. Called before each round.
+    pub(super) fn add_samples(&mut self, samples: Vec<(u32, Vec<u64>)>) {
+        if self.copied_keys.update(self.storage, self.caches, samples) {
+            // Segments went to the end of the queue only because their keys were too new.
+            self.positions.clear();
+        }
+    }
+
+    /// Returns whether the keys of a snapshot are still among the oldest.
+    pub(super) fn are_unordered(&self) -> bool {
+        self.copied_keys.has_limits()
     }
 
     /// Returns the next keys whose eviction would end the shortage, or as many as one round takes.
     pub(super) async fn take(&mut self, mut shortage: Shortage) -> Vec<Candidate> {
         let (mut taken, mut key_bytes, mut read_bytes) = (Vec::new(), 0, 0);
         let first_count = self.read_count;
+        let mut too_new_count = 0;
         while !shortage.is_empty()
             && taken.len() < ROUND_KEY_COUNT_MAX
             && key_bytes < ROUND_KEY_BYTES_MAX
         {
             if let Some(candidate) = self.queue.pop_front() {
+                if shortage.level == Level::Usual
+                    && self.copied_keys.is_too_new(candidate.group, candidate.version)
+                {
+                    too_new_count += 1;
+                    continue;
+                }
                 let is_stored = candidate.is_stored(&self.storage.store_of(candidate.group));
                 if is_stored && shortage.concerns(keyspace_of(candidate.group)) {
                     shortage.subtract(keyspace_of(candidate.group), candidate.freed);
@@ -107,6 +130,11 @@ impl<'a> Candidates<'a> {
             // A round takes no key twice.
             let has_read_all = self.segment_count.max(1) as u64 <= self.read_count - first_count;
             if has_read_all || ROUND_READ_BYTES_MAX <= read_bytes {
+                if too_new_count != 0 {
+                    // The limit gives way before the keys that are in use.
+                    self.copied_keys.note_passed_in_vain(too_new_count);
+                    self.futile_count = 0;
+                }
                 break;
             }
             let Some(bytes) = self.read_piece(&shortage).await else { break };

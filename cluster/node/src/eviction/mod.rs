@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | `shortage` | how much this node must free |
 //! | `candidates` | reads the oldest keys from the log |
+//! | `copied_keys` | which keys are too new while a snapshot leaves the log out of order |
 //! | `read_ages` | how long a read spares a key |
 //! | `write_times` | when a key was written, for the eviction age |
 //! | `requests` | asks the leaders to delete keys, and waits until this node has applied that |
@@ -39,6 +40,7 @@ use crate::storage::{Quota, Storage};
 use crate::task::eviction::EvictionRequest;
 
 mod candidates;
+mod copied_keys;
 mod read_ages;
 mod requests;
 mod shortage;
@@ -120,6 +122,9 @@ impl Evictor {
         let mut write_times = WriteTimes::default();
         let mut last_durable = self.storage.engine().durable();
         while !self.context.is_stopping() && self.caches() == caches {
+            candidates.add_samples(self.snapshot_receiver.take_version_samples());
+            gauge.set_log_unordered(candidates.are_unordered());
+
             let held_groups = || self.held_groups(&caches);
             let shortage = gauge.measure(self.requests.freed(), || held_groups().len());
             read_ages.update(&self.storage, &caches, &shortage);

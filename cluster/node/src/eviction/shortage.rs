@@ -20,6 +20,8 @@ use crate::storage::{Quota, Storage};
 const TARGET_PERCENT: u64 = 75;
 const URGENT_PERCENT: u64 = 84;
 const CRITICAL_PERCENT: u64 = 88;
+/// A replica whose log is out of order leaves eviction to the others, until it is this full.
+const UNORDERED_TARGET_PERCENT: u64 = 78;
 /// A round frees one part in this many of the capacity beyond the excess, so that entries are not tiny.
 const SLACK_PARTS: u64 = 128;
 /// The segments that hold no values: the headroom of compaction, and the ends of the two open ones.
@@ -66,6 +68,7 @@ pub(super) struct Gauge<'a> {
     storage: &'a Storage,
     quota: &'a Quota,
     caches: &'a Caches,
+    target_percent: u64,
     no_space: Persistence,
     no_space_to_follow: Persistence,
     no_memory: BTreeMap<KeyspaceId, Persistence>,
@@ -130,10 +133,15 @@ impl<'a> Gauge<'a> {
             storage,
             quota,
             caches,
+            target_percent: TARGET_PERCENT,
             no_space: Persistence::default(),
             no_space_to_follow: Persistence::default(),
             no_memory: BTreeMap::new(),
         }
+    }
+
+    pub(super) fn set_log_unordered(&mut self, is_unordered: bool) {
+        self.target_percent = if is_unordered { UNORDERED_TARGET_PERCENT } else { TARGET_PERCENT };
     }
 
     /// `freed` is what each keyspace is about to lose. `shard_count` returns the number of this node's replicas.
@@ -144,7 +152,7 @@ impl<'a> Gauge<'a> {
     ) -> Shortage {
         let mut shortage = Shortage::default();
         let disk = self.disk();
-        let mut disk_bytes = disk.excess();
+        let mut disk_bytes = disk.excess(self.target_percent);
         shortage.level = disk.level();
         if let Some(shard_bytes_max) = self.quota.eviction().shard_bytes_max() {
             let bytes_max = shard_bytes_max.saturating_mul(shard_count() as u64);
@@ -178,10 +186,10 @@ impl<'a> Gauge<'a> {
             shortage.level = shortage.level.max(memory.level());
             let mut count = 0;
             if self.is_pooled(keyspace) {
-                shortage.pool_bytes = shortage.pool_bytes.max(memory.excess());
+                shortage.pool_bytes = shortage.pool_bytes.max(memory.excess(self.target_percent));
                 shortage.pooled_key_sizes.insert(keyspace, key_size);
             } else {
-                count = memory.excess().div_ceil(key_size);
+                count = memory.excess(self.target_percent).div_ceil(key_size);
             }
 
             // Keys cannot be spilled before a checkpoint, or if too many of them have one hash tag.
@@ -259,8 +267,8 @@ impl Fill {
         self.capacity / 100 * percent
     }
 
-    fn excess(self) -> u64 {
-        match self.used.saturating_sub(self.part(TARGET_PERCENT)) {
+    fn excess(self, target_percent: u64) -> u64 {
+        match self.used.saturating_sub(self.part(target_percent)) {
             0 => 0,
             excess => self.used.min(excess + self.capacity / SLACK_PARTS),
         }

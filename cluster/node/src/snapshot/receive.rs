@@ -34,6 +34,7 @@ use evenkeel_wire::peer::messages::{
 };
 
 use self::live_copy::Inbox;
+use self::samples::VersionSample;
 use self::space::SpaceReservation;
 use crate::api::NodeStatus;
 use crate::context::{NodeContext, PLACEMENT_GROUP};
@@ -51,10 +52,13 @@ use crate::transport::{Peers, codec};
 
 mod discard;
 mod live_copy;
+mod samples;
 mod space;
 
 /// Maximum size of the encoded state in a snapshot, excluding items. No valid sender reaches it.
 const STATE_SIZE_MAX: usize = 1 << 30;
+
+const TOO_LARGE: &str = "a key or value exceeds its size limit";
 
 /// Receives snapshots and installs them in place of a shard's keys.
 #[derive(evenkeel_derive::Tables)]
@@ -70,6 +74,7 @@ pub(crate) struct SnapshotReceiver {
     inbound: RefCell<BTreeMap<u32, Inbound>>,
     /// Live copies that are being received, by group number.
     live_copies: RefCell<BTreeMap<u32, Inbox>>,
+    version_samples: RefCell<BTreeMap<u32, VersionSample>>,
     /// A checkpoint is waiting for the snapshots in `inbound`, so new ones are refused.
     is_paused: Cell<bool>,
     reservation: SpaceReservation,
@@ -138,6 +143,7 @@ impl SnapshotReceiver {
             groups: Rc::clone(groups),
             inbound: RefCell::default(),
             live_copies: RefCell::default(),
+            version_samples: RefCell::default(),
             is_paused: Cell::default(),
             reservation: SpaceReservation::default(),
             snapshots_installed: Cell::default(),
@@ -202,7 +208,7 @@ impl SnapshotReceiver {
             return; // The sender will time out and restart the transfer.
         }
         if chunk.items.iter().any(is_too_large) {
-            return self.refuse_snapshot(from, chunk.id, "a key or value exceeds its size limit");
+            return self.refuse_snapshot(from, chunk.id, TOO_LARGE);
         }
         inbound.last_frame_us = runtime::clock::monotonic_us();
         self.reservation.note_arrival();
@@ -295,6 +301,8 @@ impl SnapshotReceiver {
 
     /// Appends an item of the snapshot `id` to the log.
     fn append_item(&self, number: u32, id: u64, item: &SnapshotItem) -> Appended {
+        self.sample_version(number, id, item);
+
         let (value_type, version) = type_and_version(item);
         let mut batch = BatchBuilder::new(&[]);
         batch.put_typed(&item.key, (&item.value, value_type), item.expires_at_ms);

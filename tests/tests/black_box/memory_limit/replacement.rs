@@ -55,6 +55,11 @@ impl Application {
         }
     }
 
+    /// Reads a sample. Its keys are others each time, because a read would spare them.
+    fn expect_newest_keys(&mut self, count: u64) {
+        self.expect_keys((self.key_count - count..self.key_count).step_by(101));
+    }
+
     fn write_until(&mut self, time_max: Duration, mut is_done: impl FnMut(&mut Resp) -> bool) {
         let start = Instant::now();
         while !is_done(&mut self.client) {
@@ -89,13 +94,7 @@ fn has_evicted(client: &mut Resp) -> bool {
     !words(client.ask("INFO stats")).contains("evicted_keys:0")
 }
 
-/// Calls `check_keys` after each node, with the number of keys that the full cache had.
-fn replace_nodes(
-    disk_mib: u64,
-    replaced_count: usize,
-    time_max: Duration,
-    check_keys: impl Fn(&mut Application, u64),
-) {
+fn replace_nodes(disk_mib: u64, replaced_count: usize, time_max: Duration) {
     let (trial, mut nodes) = Trial::start(Purpose::DiskCache { disk_mib }, LIMIT_MIB, time_max);
     let client = Application::connect(trial.ports[0]);
     let mut application = Application { client, key_count: 0, slowest_round: Duration::ZERO };
@@ -122,7 +121,16 @@ fn replace_nodes(
             application.slowest_round,
         );
         assert!(full_count / 10 * 9 < held_count);
-        check_keys(&mut application, full_count);
+        application.expect_newest_keys(full_count / 2);
+    }
+
+    // The copied keys leave in the order of their age, and so do those after them.
+    for _ in 0..5 {
+        let end = application.key_count + full_count / 4;
+        while application.key_count < end {
+            application.run_round();
+        }
+        application.expect_newest_keys(full_count / 2);
     }
 
     for node in &mut nodes {
@@ -133,20 +141,11 @@ fn replace_nodes(
 #[test]
 #[ignore = "ci"]
 fn a_full_database_survives_a_new_node() {
-    replace_nodes(64, 1, Duration::from_secs(120), |_, _| ());
+    replace_nodes(64, 1, Duration::from_secs(120));
 }
 
 #[test]
 #[ignore = "takes several minutes"]
 fn manual_a_full_database_of_2_gib_survives_three_new_nodes() {
-    replace_nodes(2048, 3, Duration::from_secs(600), |_, _| ());
-}
-
-#[test]
-#[ignore = "a replaced node evicts the keys of its copy in the order of their hash slots"]
-fn manual_new_nodes_keep_the_newest_keys() {
-    replace_nodes(256, 3, Duration::from_secs(300), |application, full_count| {
-        let newest = application.key_count - full_count / 2..application.key_count;
-        application.expect_keys(newest.step_by(101));
-    });
+    replace_nodes(2048, 3, Duration::from_secs(600));
 }

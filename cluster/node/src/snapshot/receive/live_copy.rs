@@ -29,7 +29,7 @@ use evenkeel_wire::peer::messages::{
 use prost::Message as _;
 use tokio::sync::mpsc;
 
-use super::{STATE_SIZE_MAX, SnapshotReceiver, is_too_large, type_and_version};
+use super::{STATE_SIZE_MAX, SnapshotReceiver, TOO_LARGE, is_too_large, type_and_version};
 use crate::encoding::Reader;
 use crate::replication::CompleteCopy;
 use crate::snapshot::DELETED_VERSION;
@@ -200,9 +200,7 @@ impl Transfer {
         mut take: impl AsyncFnMut(Vec<SnapshotItem>) -> Result<Sequence, Refusal>,
     ) -> Result<CompleteCopy, Refusal> {
         let own_slots = self.receiver.context.slots_of(self.number);
-        let is_invalid = |item: &SnapshotItem| {
-            is_too_large(item) || !own_slots.contains(&slots::slot(&item.key))
-        };
+        let is_foreign = |item: &SnapshotItem| !own_slots.contains(&slots::slot(&item.key));
 
         let mut state = Vec::new();
         let mut chunk_count = 0;
@@ -218,8 +216,11 @@ impl Transfer {
                 None => return Err("another snapshot has begun"),
             };
 
+            if chunk.items.iter().any(is_too_large) {
+                return Err(TOO_LARGE);
+            }
             state.extend_from_slice(&chunk.state);
-            if STATE_SIZE_MAX < state.len() || chunk.items.iter().any(is_invalid) {
+            if STATE_SIZE_MAX < state.len() || chunk.items.iter().any(is_foreign) {
                 return Err(MALFORMED);
             }
 
@@ -243,6 +244,7 @@ impl Transfer {
     /// Returns `None` for a deletion, which needs no record.
     fn append(&self, item: &SnapshotItem) -> Option<(Sequence, Location)> {
         if item.version == DELETED_VERSION {
+            self.receiver.sample_version(self.number, self.id, item);
             return None;
         }
 
