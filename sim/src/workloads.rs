@@ -39,6 +39,8 @@ pub(crate) mod redis_port;
 pub(crate) mod replay;
 pub mod requests;
 #[cfg(madsim)]
+pub(crate) mod sentinel;
+#[cfg(madsim)]
 pub(crate) mod swaps;
 #[cfg(any(madsim, test))]
 pub(crate) mod tables;

@@ -128,6 +128,10 @@ planted_bugs! {
     /// A replica follows its leader before a checkpoint has recorded its copy.
     LiveCopyBeforeCheckpoint => "node/live-copy-before-checkpoint",
 
+    // Sentinel
+    /// The master keeps its offer when another node asks for a failover.
+    FailoverIgnored => "node/failover-ignored",
+
     // Scripts
     /// A script that was stopped keeps its writes.
     StoppedScriptWrites => "node/stopped-script-writes",

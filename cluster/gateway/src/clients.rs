@@ -58,6 +58,7 @@ pub(crate) struct Client {
     pub(crate) keyspace: Cell<Option<u8>>,
     /// On `listen.redis`, the keyspace of database 0.
     pub(crate) first_database: RefCell<Option<Rc<InitialKeyspace>>>,
+    pub(crate) is_on_sentinel_port: Cell<bool>,
     pub(crate) protocol_version: Cell<u8>,
     /// Number of commands queued since `MULTI`, or `None` outside a transaction.
     pub(crate) queued_count: Cell<Option<usize>>,
@@ -122,6 +123,7 @@ impl Client {
             library_version: RefCell::default(),
             keyspace: Cell::new(Some(0)),
             first_database: RefCell::default(),
+            is_on_sentinel_port: Cell::new(false),
             protocol_version: Cell::new(2),
             queued_count: Cell::new(None),
             watched_count: Cell::new(0),

@@ -51,6 +51,7 @@ pub(crate) mod redis_port;
 pub(crate) mod registry;
 pub(crate) mod scripts;
 mod sentinel;
+mod sentinel_port;
 mod server;
 pub(crate) mod tracking;
 pub(crate) mod traffic;

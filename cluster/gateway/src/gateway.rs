@@ -7,7 +7,8 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 
 use evenkeel_node::api::{KEYSPACE_DEFAULT, printable};
-use evenkeel_node::node::Node;
+use evenkeel_node::config::Endpoint;
+use evenkeel_node::node::{AnnouncedAddress, Node};
 use evenkeel_node::tables::{TableList, Tables as _};
 use evenkeel_runtime::Task;
 use evenkeel_runtime::io_threads::IoThreads;
@@ -209,7 +210,7 @@ impl Gateway<Node> {
         let listener = listener::bind(address).await?;
         let (address, shared) = (listener.local_addr()?, Rc::clone(&self.shared));
         shared.redis_listen.set(Some(address));
-        shared.service.announce_redis_port(address.port());
+        shared.service.announce_redis_port(AnnouncedAddress { host: None, port: address.port() });
         self.tasks.borrow_mut().push(master_watcher::start(Rc::clone(&shared)));
         let registry = Rc::clone(&self.registry);
         let serve = move |client: Rc<Client>, stream| {
@@ -220,6 +221,48 @@ impl Gateway<Node> {
         let task = listener::listen(Rc::clone(&self.shared), (Listener::Resp, listener), serve);
         self.tasks.borrow_mut().push(task);
         Ok(address)
+    }
+
+    /// Adds the listener for the clients of Sentinel. It has the security settings of the first one. Returns its address.
+    ///
+    /// # Errors
+    /// The address cannot be bound, or `listen_redis` has not succeeded.
+    #[doc(hidden)]
+    pub async fn listen_sentinel(&self, address: SocketAddr) -> io::Result<SocketAddr> {
+        if !self.has_redis_port() {
+            return Err(io::Error::other("a sentinel needs a Redis port"));
+        }
+        let listener = listener::bind(address).await?;
+        let address = listener.local_addr()?;
+        self.shared.sentinel.port.set(Some(address.port()));
+        let announced = AnnouncedAddress { host: None, port: address.port() };
+        self.shared.service.announce_sentinel_port(announced);
+
+        let state = (Rc::clone(&self.shared), Rc::new(Registry::for_sentinel()));
+        let serve = move |client: Rc<Client>, stream| {
+            client.is_on_sentinel_port.set(true);
+            connection::serve(state.clone(), client, stream)
+        };
+        let task = listener::listen(Rc::clone(&self.shared), (Listener::Resp, listener), serve);
+        self.tasks.borrow_mut().push(task);
+        Ok(address)
+    }
+
+    /// Returns whether `listen_redis` has succeeded.
+    #[doc(hidden)]
+    pub fn has_redis_port(&self) -> bool {
+        self.shared.redis_listen.get().is_some()
+    }
+
+    /// Replaces the addresses by which Sentinel names this node's listeners, if they are open.
+    #[doc(hidden)]
+    pub fn announce_addresses(&self, redis: Option<&Endpoint>, sentinel: Option<&Endpoint>) {
+        if let Some(endpoint) = redis.filter(|_| self.has_redis_port()) {
+            self.shared.service.announce_redis_port(endpoint.into());
+        }
+        if let Some(endpoint) = sentinel.filter(|_| self.shared.sentinel.port.get().is_some()) {
+            self.shared.service.announce_sentinel_port(endpoint.into());
+        }
     }
 
     /// Sets the service names that `SENTINEL MASTERS` lists.

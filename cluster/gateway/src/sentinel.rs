@@ -1,18 +1,25 @@
-//! The discovery side of Redis Sentinel, on `listen.redis`. Any node serves any key, so the *master* is only the node
-//! to which clients are sent. The other ready nodes are both its replicas and the other sentinels.
+//! The discovery side of Redis Sentinel, on `listen.sentinel` and in part on `listen.redis`. Any node serves any key, so
+//! the *master* is only the node to which clients are sent. The other ready nodes are both its replicas and the other
+//! sentinels.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
+
+use evenkeel_node::node::RedisNode;
+
+pub(crate) mod events;
 
 /// The channel on which clients learn of another master.
 pub(crate) const SWITCH_CHANNEL: &str = "+switch-master";
 
 const NAME_SIZE_MAX: usize = 128;
-/// Further names get answers, but no message on `SWITCH_CHANNEL`.
+/// Further names get answers, but no events.
 const ASKED_NAME_COUNT_MAX: usize = 64;
 
 #[derive(Default, evenkeel_derive::Tables)]
 pub(crate) struct Sentinel {
+    /// The port of `listen.sentinel`, if it is open.
+    pub(crate) port: Cell<Option<u16>>,
     listed_names: RefCell<Vec<String>>,
     /// The other service names that clients have asked for.
     asked_names: RefCell<BTreeSet<String>>,
@@ -43,6 +50,10 @@ impl Sentinel {
     pub(crate) fn all_names(&self) -> BTreeSet<String> {
         self.asked_names.borrow().iter().cloned().chain(self.listed_names()).collect()
     }
+}
+
+pub(crate) fn run_id(node: &RedisNode) -> String {
+    format!("{:040x}", node.replica_id)
 }
 
 /// Returns whether a service name fits into the messages of Sentinel, which separate their words by spaces.

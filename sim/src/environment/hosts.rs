@@ -35,7 +35,7 @@ use crate::simulation::{CLIENT_PORT, HTTP_PORT, PEER_PORT, World, address, world
 use crate::workloads::cache;
 use crate::workloads::keyspaces::zones;
 use crate::workloads::typed;
-use crate::workloads::{named, redis_port};
+use crate::workloads::{named, redis_port, sentinel};
 
 /// How often the supervisor checks the hosts.
 const SUPERVISOR_INTERVAL: Duration = Duration::from_millis(10);
@@ -181,6 +181,7 @@ async fn start_gateway(world: &World, node: &Rc<Node>, index: NodeIndex) -> io::
     }
     if named::is_enabled(world, NamedWorkload::RedisPort) {
         gateway.listen_redis(redis_port::address(index)).await?;
+        gateway.listen_sentinel(sentinel::address(index)).await?;
     }
     Ok(gateway)
 }

@@ -18,7 +18,9 @@ use crate::environment::{injector, lost_flush, machine_faults, operator, readmis
 use crate::random::Random;
 use crate::scenarios::plan::small;
 use crate::workloads::requests::KEY_COUNT;
-use crate::workloads::{bank, clients, commands, flushdb, keyspaces, pubsub, queues, tracking};
+use crate::workloads::{
+    bank, clients, commands, flushdb, keyspaces, pubsub, queues, sentinel, tracking,
+};
 
 /// Time that a healed cluster has to serve every object through every node.
 pub(crate) const SERVE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -113,6 +115,7 @@ async fn check_further_faults(world: &Rc<World>) {
     if world.plan.node_count > 2 && is_due {
         check_rejoin_deposes_nobody(world).await;
     }
+    sentinel::check(world).await;
     gossip::check(world).await;
     topology::check(world).await;
     keyspaces::failover::check(world).await;

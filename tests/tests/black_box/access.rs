@@ -166,3 +166,20 @@ fn info_has_the_sections_that_its_user_may_see() {
         }
     }
 }
+
+#[test]
+fn the_sentinel_port_needs_a_login_and_its_failover_an_admin() {
+    let port = crate::cluster::free_ports(2);
+    let redis = format!("listen.redis=127.0.0.1:{port}");
+    let node = start(&[&redis, &format!("listen.sentinel=127.0.0.1:{}", port + 1)]);
+    let mut client = Resp::connect(port + 1).unwrap();
+    for command in ["SENTINEL MASTERS", "INFO", "ROLE", "PSUBSCRIBE *", "GET key"] {
+        assert_eq!(code(&client.ask(command)), "NOAUTH", "{command}");
+    }
+
+    client.ask(&format!("AUTH {}", user_with(&node, &[])));
+    assert_eq!(code(&client.ask("SENTINEL FAILOVER jobs")), "NOPERM");
+    for command in ["SENTINEL MASTERS", "PSUBSCRIBE *"] {
+        assert!(matches!(client.ask(command), Reply::Array(_)), "{command}");
+    }
+}

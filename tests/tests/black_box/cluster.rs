@@ -15,7 +15,7 @@ use crate::node_budget;
 use crate::resp::Resp;
 
 /// Offsets of a node's RESP, HTTP, Thrift, Redis and peer ports from its client port.
-const PORT_OFFSETS: [u16; 5] = [0, 1_000, 2_000, 3_000, 10_000];
+const PORT_OFFSETS: [u16; 6] = [0, 1_000, 2_000, 3_000, 4_000, 10_000];
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A variable that raises the request timeout, so that requests succeed on a loaded machine. A
@@ -137,6 +137,10 @@ impl Cluster {
         self.listen_port_of(node, "redis").expect("the node has the Redis port")
     }
 
+    pub(crate) fn sentinel_port_of(&self, node: u16) -> u16 {
+        self.listen_port_of(node, "sentinel").expect("the node has the Sentinel port")
+    }
+
     pub(crate) fn ca_file(&self) -> PathBuf {
         self.dir.join("tls/ca.pem")
     }
@@ -244,7 +248,7 @@ pub(crate) fn free_ports(count: u16) -> u16 {
     // which starts at 32768.
     const PORTS: std::ops::Range<u16> = 12_000..19_000;
     const BLOCK_SIZE: u16 = 10;
-    // The offsets 0 to 3000 are 0, 20, 40 and 60 modulo 70, so no two blocks share a port.
+    // The offsets 0 to 4000 are 0, 20, 40, 60 and 10 modulo 70, so no two blocks share a port.
     const STEP: u16 = 7 * BLOCK_SIZE;
     // With `--test-threads 1`, all tests run on one thread, which must not keep every block.
     const RESERVED_COUNT_MAX: usize = 32;

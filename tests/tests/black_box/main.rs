@@ -80,6 +80,7 @@ mod rest;
 mod ring;
 mod scripts;
 mod scrub;
+mod sentinel;
 mod serve;
 mod shared_frameworks;
 mod simulation;

@@ -30,6 +30,9 @@ pub(crate) struct UpArguments {
     /// consecutive ports. The default is --port plus 3000, and none in redirect mode.
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
     pub redis_port: Option<u16>,
+    /// Open a port for Sentinel clients on each node, 1000 above its port for Redis applications.
+    #[arg(long)]
+    pub sentinel: bool,
     /// How a node handles a key whose shard is led by another node.
     #[arg(long, value_enum, ignore_case = true, default_value_t = Mode::Proxy)]
     pub mode: Mode,

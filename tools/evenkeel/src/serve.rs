@@ -110,7 +110,8 @@ async fn serve(config: &Config, reloader: Reloader, until_stdin_ends: bool) -> R
     info!(
         node = node.name, cluster = cluster.id, resp = %listen.resp, peer = %listen.peer,
         http = listen.http.map(tracing::field::display), thrift = listen.thrift.map(tracing::field::display),
-        redis = listen.redis.map(tracing::field::display), "ready to serve requests"
+        redis = listen.redis.map(tracing::field::display), sentinel = listen.sentinel.map(tracing::field::display),
+        "ready to serve requests"
     );
     notify("READY=1");
 

@@ -158,7 +158,7 @@ fn plan(arguments: &UpArguments, cluster_dir: &mut ClusterDir) -> Result<Vec<Nod
         Mode::Proxy => "proxy",
         Mode::Redirect => "redirect",
     };
-    let plans = members.map(|(name, Addresses { client, peer, http, thrift, redis })| {
+    let plans = members.map(|(name, Addresses { client, peer, http, thrift, redis, sentinel })| {
         let mut own = vec![
             format!("node.name={name}"),
             format!("node.dir={}", cluster_dir.node_dir(&name).join("data").display()),
@@ -183,6 +183,7 @@ fn plan(arguments: &UpArguments, cluster_dir: &mut ClusterDir) -> Result<Vec<Nod
         own.extend(http.map(|address| format!("listen.http={address}")));
         own.extend(thrift.map(|address| format!("listen.thrift={address}")));
         own.extend(redis.map(|address| format!("listen.redis={address}")));
+        own.extend(sentinel.map(|address| format!("listen.sentinel={address}")));
         let settings = [parse(limit.as_slice())?, chosen.clone(), parse(&own)?].concat();
         let text = format!("{CONFIG_HEADER}{}", config::render(None, &settings)?);
         Ok(NodePlan { name, client, config: Config::load(None, &settings)?, text })
@@ -230,7 +231,7 @@ fn refuse_own_keys(flags: &[String], own: &[String]) -> Result<(), ConfigError> 
 }
 
 /// Returns what `settings` say about the optional listeners.
-fn choices(settings: &[Override], arguments: &UpArguments) -> Result<[Choice; 3], ConfigError> {
+fn choices(settings: &[Override], arguments: &UpArguments) -> Result<[Choice; 4], ConfigError> {
     let config @ Config { listen, .. } = &Config::merge(None, settings)?;
     let initial = arguments.keyspace.as_ref().unwrap_or(&listen.resp_keyspace);
     let suits_redis = arguments.mode == Mode::Proxy && !config.is_local(initial);
@@ -238,13 +239,24 @@ fn choices(settings: &[Override], arguments: &UpArguments) -> Result<[Choice; 3]
         ("listen.http", listen.http),
         ("listen.thrift", listen.thrift),
         ("listen.redis", listen.redis),
+        ("listen.sentinel", listen.sentinel),
     ];
-    Ok(listeners.map(|(key, address)| match address {
+    let choices = listeners.map(|(key, address)| match address {
         Some(address) => Choice::From(address),
         None if settings.iter().any(|setting| setting.key() == key) => Choice::Off,
         None if key == "listen.redis" && !suits_redis => Choice::Off,
+        None if key == "listen.sentinel" && !arguments.sentinel => Choice::Off,
         None => Choice::Automatic,
-    }))
+    });
+
+    if let [.., Choice::Off, Choice::Automatic] = choices {
+        return Err(ConfigError::Invalid(
+            "--sentinel needs the port for Redis applications, which is closed in redirect mode, for a \
+             local keyspace, and with `listen.redis=null`"
+                .to_owned(),
+        ));
+    }
+    Ok(choices)
 }
 
 fn start(plans: &[NodePlan], cluster_dir: &ClusterDir) -> Result<Vec<NodeProcess>, Failure> {

@@ -88,13 +88,17 @@ fn hello<S: Service>(ctx: &mut CommandContext<'_, S>, hello: &Hello<'_>) -> Outc
         ctx.session.protocol = protocol;
         ctx.client.protocol_version.set(version(protocol));
     }
-    let redirect = ctx.shared.service.topology().redirect;
+    let mode = match ctx.shared.service.topology().redirect {
+        _ if ctx.client.is_on_sentinel_port.get() => "sentinel",
+        true => "cluster",
+        false => "standalone",
+    };
     Outcome::Reply(Reply::Map(vec![
         (Reply::text("server"), Reply::text("redis")),
         (Reply::text("version"), Reply::text(info::REDIS_VERSION)),
         (Reply::text("proto"), Reply::Integer(i64::from(version(ctx.session.protocol)))),
         (Reply::text("id"), Reply::Integer(ctx.client.id as i64)),
-        (Reply::text("mode"), Reply::text(if redirect { "cluster" } else { "standalone" })),
+        (Reply::text("mode"), Reply::text(mode)),
         (Reply::text("role"), Reply::text("master")),
         (Reply::text("modules"), Reply::Array(Vec::new())),
     ]))

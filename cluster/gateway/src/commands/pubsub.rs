@@ -15,6 +15,7 @@ use evenkeel_wire::table::{FLAG_FAST, FLAG_LOADING, FLAG_NO_MULTI, Spec};
 use super::access::authorize;
 use super::registry::{Row, Run};
 use super::{CommandContext, NEEDS_NODE, Outcome, container};
+use crate::clients::subscriptions::KINDS;
 use crate::security::rules::any_user;
 use crate::security::{Access, Permission};
 use crate::service::Service;
@@ -23,6 +24,8 @@ use crate::shared::push::INVALIDATION_CHANNEL;
 
 /// Maximum number of names in one command. Each gets a reply of its own.
 const NAME_COUNT_MAX: usize = 65_536;
+/// More than Sentinel has channels.
+const SENTINEL_NAME_COUNT_MAX: usize = 128;
 
 /// The commands that start and end a subscription, by `Kind`.
 const VERBS: [[&str; 2]; 3] =
@@ -104,6 +107,9 @@ fn publish<S: Service>(ctx: &mut CommandContext<'_, S>) -> Result<Outcome, Strin
 /// The confirmations wait until the peers know, so a later publication on any node arrives.
 fn subscribe<S: Service>(ctx: &CommandContext<'_, S>, kind: Kind) -> Result<Outcome, String> {
     let ([verb, _], names) = (VERBS[kind as usize], checked_names(ctx.arguments, 1, kind)?);
+    if ctx.client.is_on_sentinel_port.get() {
+        return subscribe_to_sentinel(ctx, kind, &names);
+    }
     for name in names.iter().filter(|name| **name != INVALIDATION_CHANNEL.as_bytes()) {
         let mut parts = name.split(|byte| kind == Pattern && br"*?[\".contains(byte));
         let access = Access::Channel(Permission::Subscribe, parts.next().unwrap_or_default());
@@ -123,6 +129,30 @@ fn subscribe<S: Service>(ctx: &CommandContext<'_, S>, kind: Kind) -> Result<Outc
     Ok(Outcome::hold(async move { broker.confirm_subscriptions(now_us).await }))
 }
 
+fn subscribe_to_sentinel<S: Service>(
+    ctx: &CommandContext<'_, S>,
+    kind: Kind,
+    names: &[&[u8]],
+) -> Result<Outcome, String> {
+    // Each event is compared with every pattern.
+    let own_count: usize = KINDS.iter().map(|kind| ctx.client.subscriptions.count(*kind)).sum();
+    let new_count = names.iter().filter(|name| !ctx.client.subscriptions.has(kind, name)).count();
+    if SENTINEL_NAME_COUNT_MAX < own_count + new_count {
+        return Err(format!(
+            "ERR a client of `listen.sentinel` can have at most {SENTINEL_NAME_COUNT_MAX} subscriptions"
+        ));
+    }
+
+    let channels = ctx.shared.channels_of(ctx.client);
+    channels.borrow().check_room(ctx.client, names)?;
+    let now_us = evenkeel_runtime::clock::monotonic_us();
+    for name in names {
+        channels.borrow_mut().add(ctx.client, kind, name, now_us);
+        confirm(ctx, kind, VERBS[kind as usize][0], Reply::bulk(name));
+    }
+    Ok(Outcome::Nothing)
+}
+
 fn unsubscribe<S: Service>(ctx: &CommandContext<'_, S>, kind: Kind) -> Result<Outcome, String> {
     let ([_, verb], mut names) = (VERBS[kind as usize], checked_names(ctx.arguments, 1, kind)?);
     let broker = ctx.shared.broker().ok_or(NEEDS_NODE)?;
@@ -132,10 +162,14 @@ fn unsubscribe<S: Service>(ctx: &CommandContext<'_, S>, kind: Kind) -> Result<Ou
         confirm(ctx, kind, verb, Reply::Null);
     }
     names.retain(|name| {
-        let was_subscribed = ctx.shared.push.channels.borrow_mut().remove(ctx.client, kind, name);
+        let was_subscribed =
+            ctx.shared.channels_of(ctx.client).borrow_mut().remove(ctx.client, kind, name);
         confirm(ctx, kind, verb, Reply::bulk(name));
         was_subscribed
     });
+    if ctx.client.is_on_sentinel_port.get() {
+        return Ok(Outcome::Nothing);
+    }
     broker.unsubscribe(kind, &names);
     Ok(Outcome::hold(async move { broker.wait_for_peers().await }))
 }

@@ -16,7 +16,7 @@ use evenkeel_wire::table::{
 };
 use smallvec::SmallVec;
 
-use crate::commands::{self, CommandContext, Outcome, redis_port};
+use crate::commands::{self, CommandContext, Outcome, redis_port, sentinel_port};
 use crate::security::Access;
 use crate::security::rules::any_user;
 use crate::service::Service;
@@ -127,6 +127,18 @@ impl<S: Service> Registry<S> {
             BTreeSet::from_iter(names.clone().filter_map(|it| Some(it.split_once('|')?.0)));
         let is_whole = |name: &str| !name.contains('|') && !parents.contains(name);
         registry.without_subcommands = names.zip(0..).filter(|(name, _)| is_whole(name)).collect();
+        registry
+    }
+
+    /// Returns the registry of `listen.sentinel`. Its rows have the same numbers as those of the other ports.
+    pub(crate) fn for_sentinel() -> Registry<S> {
+        let mut registry = Registry::new(true);
+        for row in &mut registry.rows {
+            if let Some(run) = sentinel_port::replacement(row.spec.name) {
+                let spec = Spec::new(row.spec.name, -1, 0, "");
+                *row = Row { number: row.number, ..Row::new(spec, any_user, run) };
+            }
+        }
         registry
     }
 

@@ -15,7 +15,7 @@ use evenkeel_wire::table::permissions::{READ, UPDATE};
 use evenkeel_wire::table::{FLAG_LOADING, FLAG_READONLY, Spec};
 
 use super::registry::{InMulti, Parsed, Row, RunTyped};
-use super::{CommandContext, Outcome, auth, config, info, subcommands, typed, wait};
+use super::{CommandContext, Outcome, auth, config, info, sentinel, subcommands, typed, wait};
 use crate::security::rules::{admin, any_user, monitor};
 use crate::security::{Access, Permission};
 use crate::service::Service;
@@ -149,13 +149,17 @@ fn cluster_command<S: Service>(
     }
 }
 
-/// Every node reports itself as a primary, because roles differ per shard. See `CLUSTER SHARDS`.
+/// A node reports itself as a primary, because roles differ per shard; see `CLUSTER SHARDS`. Only one that Sentinel
+/// lists as a replica confirms that, because clients check it.
 fn role<S: Service>(ctx: &CommandContext<'_, S>) -> Reply {
-    Reply::Array(vec![
-        Reply::text("master"),
-        Reply::Integer(ctx.shared.service.status().proposals as i64),
-        Reply::Array(Vec::new()),
-    ])
+    let offset = Reply::Integer(ctx.shared.service.status().proposals as i64);
+    Reply::Array(match sentinel::other_master(ctx) {
+        Some((host, port)) => {
+            let port = Reply::Integer(port.into());
+            vec![Reply::text("slave"), Reply::bulk(host), port, Reply::text("connected"), offset]
+        }
+        None => vec![Reply::text("master"), offset, Reply::Array(Vec::new())],
+    })
 }
 
 fn slow_log<S: Service>(shared: &Shared<S>, command: &SlowLogCommand) -> Outcome {

@@ -3,41 +3,57 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use evenkeel_node::api::KEYSPACE_DEFAULT;
 use evenkeel_node::node::RedisNode;
 use evenkeel_runtime::{Task, next_tick, spawn};
 
 use crate::sentinel::SWITCH_CHANNEL;
+use crate::sentinel::events::{Event, KnownNodes};
 use crate::service::Service;
 use crate::shared::Shared;
 
 const WATCH_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Tells this node's subscribers of each change of the master.
+/// Tells this node's subscribers of each change of the ready nodes.
 pub(crate) fn start<S: Service>(shared: Rc<Shared<S>>) -> Task<()> {
     spawn(async move {
-        let mut known: Option<RedisNode> = None;
+        let mut known = KnownNodes::default();
         loop {
             next_tick(WATCH_INTERVAL).await;
-            let has_subscriber =
-                shared.push.channels.borrow().has_prefix(SWITCH_CHANNEL.as_bytes());
-            // A client that has asked for a service may have subscribed to a pattern.
-            if !has_subscriber && !shared.sentinel.is_used() {
-                known = None;
-            } else if let Some(new) =
-                shared.service.node().and_then(|it| it.redis_nodes().into_iter().next())
-                && let Some(old) = known.replace(new.clone()).filter(|old| *old != new)
-            {
-                announce_switch(&shared, &old, &new);
+            if shared.may_have_sentinel_subscribers() {
+                known.update(shared.redis_nodes()).iter().for_each(|event| shared.announce(event));
+            } else {
+                known = KnownNodes::default();
             }
         }
     })
 }
 
-fn announce_switch<S: Service>(shared: &Shared<S>, old: &RedisNode, new: &RedisNode) {
-    tracing::info!(from = old.name, to = new.name, "Sentinel clients are sent to another node");
-    let (Some(old_host), Some(new_host)) = (&old.host, &new.host) else { return };
-    for name in shared.sentinel.all_names() {
-        let message = format!("{name} {old_host} {} {new_host} {}", old.port, new.port);
-        shared.deliver_on_redis_port(SWITCH_CHANNEL, &message);
+impl<S: Service> Shared<S> {
+    /// Returns the nodes that can serve database 0, beginning with the master.
+    pub(crate) fn redis_nodes(&self) -> Vec<RedisNode> {
+        let Some(node) = self.service.node() else { return Vec::new() };
+        let keyspace = match &*self.initial_keyspace.borrow() {
+            Some(initial) => node.keyspace_number(&initial.name),
+            None => Some(KEYSPACE_DEFAULT),
+        };
+        node.redis_nodes(keyspace)
+    }
+
+    /// A client that has asked for a service may have subscribed to a pattern.
+    fn may_have_sentinel_subscribers(&self) -> bool {
+        self.sentinel.is_used()
+            || self.push.channels.borrow().has_prefix(SWITCH_CHANNEL.as_bytes())
+            || self.push.sentinel_channels.borrow().has_prefix(b"")
+    }
+
+    fn announce(&self, event: &Event) {
+        for name in self.sentinel.all_names() {
+            let message = event.message(&name);
+            self.deliver_on_sentinel_port(event.channel, &message);
+            if event.channel == SWITCH_CHANNEL {
+                self.deliver_on_redis_port(event.channel, &message);
+            }
+        }
     }
 }

@@ -27,6 +27,8 @@ pub(crate) const INVALIDATION_CHANNEL: &str = "__redis__:invalidate";
 #[derive(Default, evenkeel_derive::Tables)]
 pub(crate) struct PushState {
     pub(crate) channels: RefCell<Channels>,
+    /// Those of `listen.sentinel`, which get only this node's events. No other node knows of them.
+    pub(crate) sentinel_channels: RefCell<Channels>,
     pub(crate) tracking: RefCell<Tracking>,
     total: Total,
     has_subscribed_to_changes: Cell<bool>,
@@ -68,7 +70,7 @@ impl<S: Service> Listener for Shared<S> {
             let only_invalidates = own.has(Kind::Channel, INVALIDATION_CHANNEL.as_bytes())
                 && KINDS.map(|it| own.count(it)) == [1, 0, 0];
             let is_concerned = match loss {
-                _ if only_invalidates => false,
+                _ if only_invalidates || client.is_on_sentinel_port.get() => false,
                 Loss::Messages { since_us, until_us } => {
                     channels.has_subscribed_within(client, since_us, until_us)
                 }
@@ -137,6 +139,14 @@ impl<S: Service> Shared<S> {
         self.service.node().map(|node| Rc::clone(node.broker()))
     }
 
+    /// Returns the table that has a client's subscriptions.
+    pub(crate) fn channels_of(&self, client: &Client) -> &RefCell<Channels> {
+        match client.is_on_sentinel_port.get() {
+            true => &self.push.sentinel_channels,
+            false => &self.push.channels,
+        }
+    }
+
     /// Queues a push message for one client.
     pub(crate) fn push_to(&self, client: &Client, parts: Vec<Reply>) {
         self.push_reply(client, Reply::Push(parts));
@@ -166,10 +176,12 @@ impl<S: Service> Shared<S> {
         let Some(broker) = self.broker() else { return };
         for kind in KINDS {
             let names = client.subscriptions.names(kind);
-            names
-                .iter()
-                .for_each(|it| _ = self.push.channels.borrow_mut().remove(client, kind, it));
-            broker.unsubscribe(kind, &Vec::from_iter(names.iter().map(|name| &name[..])));
+            for name in &names {
+                self.channels_of(client).borrow_mut().remove(client, kind, name);
+            }
+            if !client.is_on_sentinel_port.get() {
+                broker.unsubscribe(kind, &Vec::from_iter(names.iter().map(|name| &name[..])));
+            }
         }
         self.push.tracking.borrow_mut().stop(client);
         self.set_monitoring(client, false);
@@ -256,6 +268,16 @@ impl<S: Service> Shared<S> {
             message.as_bytes(),
             Client::is_on_redis_port,
         );
+    }
+
+    /// Sends an event to the subscribers on `listen.sentinel`. They need no permission beyond their login.
+    pub(crate) fn deliver_on_sentinel_port(&self, channel: &str, message: &str) {
+        let channels = self.push.sentinel_channels.borrow();
+        for (mut parts, clients) in channels.receivers(Kind::Channel, channel.as_bytes()) {
+            parts.extend([Reply::bulk(channel), Reply::bulk(message)]);
+            let push = Push::new(Reply::Push(parts), &self.push.total);
+            clients.values().for_each(|client| self.send(client, &push));
+        }
     }
 
     /// Sends a message to those of its subscribers that `receives` accepts.

@@ -23,7 +23,8 @@ use crate::diagnostics::conditions::{Condition, ConditionKind, ConditionTracker,
 pub(crate) use self::clock_checks::ClockChecks;
 pub(crate) use self::cluster_checks::ClusterChecks;
 pub(crate) use self::leaders::LeaderReports;
-pub(crate) use self::peer_health::{PeerHealth, RedisOffer, configured_hosts};
+pub(crate) use self::peer_health::{PeerHealth, configured_hosts};
+pub(crate) use self::redis_offer::{Failover, RedisOffer};
 pub(crate) use self::report_gossip::ReportGossip;
 pub(crate) use self::settings::SettingsReports;
 pub(crate) use self::storage_checks::StorageChecks;
@@ -33,6 +34,7 @@ mod clock_checks;
 mod cluster_checks;
 mod leaders;
 mod peer_health;
+mod redis_offer;
 mod report_gossip;
 mod report_table;
 mod settings;

@@ -1,18 +1,19 @@
 //! What members tell each other about their state: their conditions, their host names, their Redis ports, and
 //! the voters that lag in the groups that they lead. It travels in the reports of `settings`.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use evenkeel_core::consensus::{LogIndex, ReplicaId};
-use evenkeel_runtime::clock::{monotonic_us, wall_ms};
+use evenkeel_runtime::clock::monotonic_us;
 use prost::Message;
 
 use crate::config::{Endpoint, NodeConfig};
 use crate::diagnostics::conditions::{Condition, ReportedCondition};
 use crate::diagnostics::recent::RecentEvents;
 use crate::health::REPORT_AGE_US_MAX;
+use crate::health::redis_offer::{Failover, OwnOffer, RedisOffer};
 use crate::replication::Groups;
 
 /// Maximum number of conditions of one kind in a report. There can be one for each member.
@@ -30,16 +31,8 @@ pub(super) struct Report {
     client_host: Option<String>,
     #[prost(message, optional, tag = "4")]
     redis_offer: Option<RedisOffer>,
-}
-
-/// A member is ready for clients on its `listen.redis`.
-#[derive(Clone, Copy, PartialEq, Eq, Message, evenkeel_derive::Tables)]
-pub(crate) struct RedisOffer {
-    #[prost(uint32, tag = "1")]
-    pub(crate) port: u32,
-    /// Since when it has been ready without interruption, on its own wall clock.
-    #[prost(uint64, tag = "2")]
-    pub(crate) since_ms: u64,
+    #[prost(message, optional, tag = "5")]
+    failover: Option<Failover>,
 }
 
 impl Report {
@@ -56,43 +49,18 @@ pub(crate) struct PeerHealth {
     /// The commit index of each group that this node led at its previous report.
     commits: RefCell<BTreeMap<u32, LogIndex>>,
     received: RecentEvents<Report>,
-    /// The port of this node's `listen.redis`, if it is open.
-    redis_port: Cell<Option<u16>>,
-    redis_offer: Cell<Option<RedisOffer>>,
+    own_offer: OwnOffer,
 }
 
 impl PeerHealth {
     pub(crate) fn new(groups: &Rc<Groups>) -> Rc<PeerHealth> {
         let (groups, received) = (Rc::clone(groups), RecentEvents::new(REPORT_AGE_US_MAX));
-        let (redis_port, redis_offer) = Default::default();
-        Rc::new(PeerHealth {
-            groups,
-            commits: RefCell::default(),
-            received,
-            redis_port,
-            redis_offer,
-        })
+        let own_offer = OwnOffer::default();
+        Rc::new(PeerHealth { groups, commits: RefCell::default(), received, own_offer })
     }
 
-    pub(crate) fn redis_port(&self) -> Option<u16> {
-        self.redis_port.get()
-    }
-
-    pub(crate) fn set_redis_port(&self, port: u16) {
-        self.redis_port.set(Some(port));
-    }
-
-    pub(crate) fn own_redis_offer(&self) -> Option<RedisOffer> {
-        self.redis_offer.get()
-    }
-
-    /// Makes or withdraws this node's offer. Returns whether that is a change.
-    pub(crate) fn offer_redis_port(&self, is_ready: bool) -> bool {
-        let before = self.redis_offer.get();
-        let new = |port: u16| RedisOffer { port: port.into(), since_ms: wall_ms() };
-        let port = self.redis_port.get().filter(|_| is_ready);
-        self.redis_offer.set(port.map(|port| before.unwrap_or_else(|| new(port))));
-        self.redis_offer.get() != before
+    pub(crate) fn own_offer(&self) -> &OwnOffer {
+        &self.own_offer
     }
 
     /// Returns the peers' offers, each with the peer's name.
@@ -138,8 +106,13 @@ impl PeerHealth {
         let kinds = conditions.chunk_by(|one, other| one.kind == other.kind);
         let listed = kinds.flat_map(|kind| kind.iter().take(SAME_KIND_COUNT_MAX));
         let conditions = listed.cloned().map(ReportedCondition::from).collect();
-        let redis_offer = self.redis_offer.get();
-        Report { conditions, lagging: lagging.into_iter().collect(), client_host, redis_offer }
+        Report {
+            conditions,
+            lagging: lagging.into_iter().collect(),
+            client_host,
+            redis_offer: self.own_offer.current(),
+            failover: self.own_offer.sent_failover(),
+        }
     }
 
     pub(super) fn record(&self, peer: &str, report: &[u8], age_us: u64) {
@@ -148,6 +121,7 @@ impl PeerHealth {
             .conditions
             .iter_mut()
             .for_each(|it| it.duration_us = it.duration_us.saturating_add(age_us));
+        self.own_offer.receive_failover(report.failover);
         self.received.record(monotonic_us(), peer, report);
     }
 }

@@ -35,7 +35,7 @@ use crate::warm_restart::WarmRestart;
 
 pub use self::durable_state::{GroupState, NodeState};
 #[doc(hidden)]
-pub use self::redis_nodes::RedisNode;
+pub use self::redis_nodes::{AnnouncedAddress, FailoverError, RedisNode};
 
 mod admin;
 mod background;

@@ -44,8 +44,16 @@ listen:
   # Address to listen on for Redis applications, which see one standalone Redis with databases 0 to
   # 15. It has the TLS and firewall settings of `resp`, and needs proxy mode. null turns it off.
   redis: null
-  # The service names that SENTINEL MASTERS lists on `redis`. Some Sentinel clients, such as redis-py,
-  # need theirs in this list.
+  # Address to listen on for Sentinel clients, which it sends to `redis` of a node that is ready. It
+  # has the TLS and firewall settings of `resp`. null turns it off.
+  sentinel: null
+  # The host and port by which Sentinel names `redis` and `sentinel` of this node, if clients reach
+  # them through NAT or a mapped port. null means the port that it listens on, and the host of
+  # `announce_redis` or else of its client address.
+  announce_redis: null
+  announce_sentinel: null
+  # The service names that SENTINEL MASTERS lists. Some Sentinel clients, such as redis-py, need
+  # theirs in this list.
   sentinel_names: [mymaster]
   # Name of the keyspace in which a connection to `resp` starts, and of database 0 of `redis`. A
   # user's keyspace overrides it. Use the same value on every node.
@@ -60,8 +68,8 @@ listen:
   http_hosts: []
   # Address to listen on for Thrift clients. null turns it off.
   thrift: null
-  # Start without `redis`, `http` or `thrift`, with a warning, if its port is in use. `evenkeel up`
-  # sets this.
+  # Start without `redis`, `sentinel`, `http` or `thrift`, with a warning, if its port is in use.
+  # `evenkeel up` sets this.
   skip_busy: false
   # Threads that read and write the sockets of clients and run their TLS, up to 32. With 0, the
   # node's thread does. Each needs a core of its own: see docs/scaling.md.

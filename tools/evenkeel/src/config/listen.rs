@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 
 use evenkeel_gateway::gateway::{Notifications, is_service_name};
 use evenkeel_node::api::{self, KEYSPACE_CACHE, KEYSPACE_NAMES, check_name, printable};
+use evenkeel_node::config::Endpoint;
 use serde::{Deserialize, Serialize};
 
 use super::{Config, ConfigError, Mode, ensure, value};
@@ -17,6 +18,18 @@ pub(crate) struct Listen {
     pub resp: SocketAddr,
     #[serde(deserialize_with = "value::optional_address")]
     pub redis: Option<SocketAddr>,
+    #[serde(deserialize_with = "value::optional_address")]
+    pub sentinel: Option<SocketAddr>,
+    #[serde(
+        deserialize_with = "value::optional_endpoint",
+        serialize_with = "value::write_optional_endpoint"
+    )]
+    pub announce_redis: Option<Endpoint>,
+    #[serde(
+        deserialize_with = "value::optional_endpoint",
+        serialize_with = "value::write_optional_endpoint"
+    )]
+    pub announce_sentinel: Option<Endpoint>,
     #[serde(deserialize_with = "value::texts")]
     pub sentinel_names: Vec<String>,
     pub resp_keyspace: String,
@@ -40,6 +53,7 @@ impl Listen {
         let all = [
             ("resp", Some(self.resp)),
             ("redis", self.redis),
+            ("sentinel", self.sentinel),
             ("http", self.http),
             ("thrift", self.thrift),
             ("peer", Some(self.peer)),
@@ -82,14 +96,7 @@ impl Listen {
             )
         })?;
         self.notifications()?;
-        for name in &self.sentinel_names {
-            ensure(is_service_name(name.as_bytes()), || {
-                format!(
-                    "`{}` in `listen.sentinel_names` must be 1 to 128 visible ASCII characters",
-                    printable(name)
-                )
-            })?;
-        }
+        self.check_sentinel()?;
         for host in &self.http_hosts {
             let name = host.strip_prefix("*.").unwrap_or(host);
             let is_name_byte = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
@@ -97,6 +104,40 @@ impl Listen {
                 format!(
                     "`{host}` in `listen.http_hosts` must be a host name without a scheme or a port, \
                      such as db.example.org or *.example.org"
+                )
+            })?;
+        }
+        Ok(())
+    }
+
+    fn check_sentinel(&self) -> Result<(), ConfigError> {
+        ensure(self.sentinel.is_none() || self.redis.is_some(), || {
+            "`listen.sentinel` needs `listen.redis`, to which it sends its clients".to_owned()
+        })?;
+
+        let announced = [
+            ("redis", self.redis, &self.announce_redis),
+            ("sentinel", self.sentinel, &self.announce_sentinel),
+        ];
+        for (name, listener, endpoint) in announced {
+            let Some(endpoint) = endpoint else { continue };
+            ensure(listener.is_some(), || {
+                format!("`listen.announce_{name}` needs `listen.{name}`")
+            })?;
+            let is_reachable = match endpoint {
+                Endpoint::Address(address) => !address.ip().is_unspecified() && address.port() != 0,
+                Endpoint::Name { port, .. } => *port != 0,
+            };
+            ensure(is_reachable, || {
+                format!("`listen.announce_{name}` is {endpoint}, to which no client can connect")
+            })?;
+        }
+
+        for name in &self.sentinel_names {
+            ensure(is_service_name(name.as_bytes()), || {
+                format!(
+                    "`{}` in `listen.sentinel_names` must be 1 to 128 visible ASCII characters",
+                    printable(name)
                 )
             })?;
         }

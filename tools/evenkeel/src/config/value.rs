@@ -263,6 +263,13 @@ pub(super) fn endpoint<'de, D: Deserializer<'de>>(value: D) -> Result<Endpoint, 
     String::deserialize(value)?.trim().parse().map_err(D::Error::custom)
 }
 
+pub(super) fn optional_endpoint<'de, D: Deserializer<'de>>(
+    value: D,
+) -> Result<Option<Endpoint>, D::Error> {
+    let text = Option::<String>::deserialize(value)?;
+    text.map(|text| text.trim().parse()).transpose().map_err(D::Error::custom)
+}
+
 /// Reads a list, or a text with one address or several that are separated by commas.
 pub(super) fn endpoints<'de, D: Deserializer<'de>>(value: D) -> Result<Vec<Endpoint>, D::Error> {
     let is_list =
@@ -286,6 +293,16 @@ pub(super) fn write_endpoint<S: Serializer>(
     serializer: S,
 ) -> Result<S::Ok, S::Error> {
     serializer.collect_str(endpoint)
+}
+
+pub(super) fn write_optional_endpoint<S: Serializer>(
+    endpoint: &Option<Endpoint>,
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
+    match endpoint {
+        Some(endpoint) => write_endpoint(endpoint, serializer),
+        None => serializer.serialize_none(),
+    }
 }
 
 fn duration<'de, D: Deserializer<'de>>(value: D, unit: TimeUnit) -> Result<u64, D::Error> {

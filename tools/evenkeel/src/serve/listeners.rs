@@ -59,6 +59,11 @@ pub(super) async fn start(
         let bound = gateway.listen_redis(address).await;
         check_bound("Redis applications (`listen.redis`)", address, bound)?;
     }
+    if let Some(address) = listen.sentinel.filter(|_| gateway.has_redis_port()) {
+        let bound = gateway.listen_sentinel(address).await;
+        check_bound("Sentinel clients (`listen.sentinel`)", address, bound)?;
+    }
+    gateway.announce_addresses(listen.announce_redis.as_ref(), listen.announce_sentinel.as_ref());
     if let Some(address) = listen.http {
         let mut options = HttpOptions::default();
         options.hosts = listen.http_hosts.clone();

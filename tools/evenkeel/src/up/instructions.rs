@@ -21,6 +21,11 @@ pub(super) fn text(plans: &[NodePlan], cluster_dir: &ClusterDir, keyspaces: &[Ke
     let mut rows = Vec::new();
     if !redis.is_empty() {
         rows.push(("Redis", format!("{} (for applications: databases 0 to 15)", list(&redis))));
+        let sentinels = Vec::from_iter(plans.iter().filter_map(|plan| plan.config.listen.sentinel));
+        if !sentinels.is_empty() {
+            let names = plans[0].config.listen.sentinel_names.join(", ");
+            rows.push(("Sentinel", format!("{} (service name: {names})", list(&sentinels))));
+        }
         let clients = Vec::from_iter(plans.iter().map(|plan| plan.client));
         rows.push(("client", format!("{} (for the `evenkeel` command)", list(&clients))));
     }

@@ -4,7 +4,7 @@
 //! port is given to two listeners.
 
 use std::collections::BTreeSet;
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
 
 use super::PEER_PORT_OFFSET;
 use crate::failure::{Exit, Failure};
@@ -13,6 +13,10 @@ use crate::failure::{Exit, Failure};
 const HTTP_PORT_OFFSET: u16 = 1_000;
 const THRIFT_PORT_OFFSET: u16 = 2_000;
 const REDIS_PORT_OFFSET: u16 = 3_000;
+/// Offset of the Sentinel port from the Redis port.
+const SENTINEL_PORT_OFFSET: u16 = 1_000;
+
+const SENTINEL_ROLE: &str = "Sentinel clients";
 
 /// What the user's settings say about an optional listener.
 #[derive(Debug, Clone, Copy)]
@@ -32,6 +36,7 @@ pub(super) struct Addresses {
     pub http: Option<SocketAddr>,
     pub thrift: Option<SocketAddr>,
     pub redis: Option<SocketAddr>,
+    pub sentinel: Option<SocketAddr>,
 }
 
 /// Returns the addresses of `count` nodes. All are free now, but another process can still bind one
@@ -39,7 +44,7 @@ pub(super) struct Addresses {
 pub(super) fn choose(
     first_port: u16,
     count: u16,
-    [http, thrift, redis]: [Choice; 3],
+    [http, thrift, redis, sentinel]: [Choice; 4],
 ) -> Result<Vec<Addresses>, Failure> {
     let mut ports = Ports { count, taken: BTreeSet::new() };
     let client = ports.require(loopback(first_port), "clients", "--port")?;
@@ -51,6 +56,10 @@ pub(super) fn choose(
     ];
     let mut optional = listeners.map(|_| Vec::new());
     // The user's ports come first, so that no automatic choice takes one of them.
+    let mut sentinels = match sentinel {
+        Choice::From(first) => ports.require(first, SENTINEL_ROLE, "`listen.sentinel`")?,
+        Choice::Automatic | Choice::Off => Vec::new(),
+    };
     for (addresses, (choice, _, role, option)) in optional.iter_mut().zip(listeners) {
         if let Choice::From(first) = choice {
             *addresses = ports.require(first, role, option)?;
@@ -62,12 +71,19 @@ pub(super) fn choose(
         }
     }
     let [http, thrift, redis] = optional;
+    if let Choice::Automatic = sentinel {
+        for (index, redis) in (0..).zip(&redis) {
+            let port = u32::from(redis.port()) + u32::from(SENTINEL_PORT_OFFSET);
+            sentinels.push(ports.take(redis.ip(), port, index, SENTINEL_ROLE, "--redis-port")?);
+        }
+    }
     let node = |index: usize| Addresses {
         client: client[index],
         peer: peer[index],
         http: http.get(index).copied(),
         thrift: thrift.get(index).copied(),
         redis: redis.get(index).copied(),
+        sentinel: sentinels.get(index).copied(),
     };
     Ok((0..usize::from(count)).map(node).collect())
 }
@@ -86,24 +102,34 @@ impl Ports {
         role: &str,
         option: &str,
     ) -> Result<Vec<SocketAddr>, Failure> {
-        let mut addresses = Vec::new();
-        for index in 0..self.count {
-            let port = u32::from(first.port()) + u32::from(index);
-            let message = format!("cannot use port {port} for node-{}'s {role}", index + 1);
-            let Some(port) = u16::try_from(port).ok().filter(|port| self.taken.insert(*port))
-            else {
-                let message = format!("{message}: it is above 65535, or another listener has it");
-                let hint = format!("Choose another {option}; the nodes use consecutive ports.");
-                return Err(Failure::new(Exit::Usage, message).hint(hint));
-            };
-            let address = SocketAddr::new(first.ip(), port);
-            TcpListener::bind(address).map_err(|error| {
-                let hint = format!("Stop the process that uses it, or choose another {option}.");
-                Failure::new(Exit::Unavailable, message).because(&error).hint(hint)
-            })?;
-            addresses.push(address);
-        }
-        Ok(addresses)
+        let port = |index: u16| u32::from(first.port()) + u32::from(index);
+        (0..self.count)
+            .map(|index| self.take(first.ip(), port(index), index, role, option))
+            .collect()
+    }
+
+    /// Takes one port for the node with this index, or fails.
+    fn take(
+        &mut self,
+        ip: IpAddr,
+        port: u32,
+        index: u16,
+        role: &str,
+        option: &str,
+    ) -> Result<SocketAddr, Failure> {
+        let message = format!("cannot use port {port} for node-{}'s {role}", index + 1);
+        let Some(port) = u16::try_from(port).ok().filter(|port| self.taken.insert(*port)) else {
+            let message = format!("{message}: it is above 65535, or another listener has it");
+            let hint = format!("Choose another {option}; the nodes use consecutive ports.");
+            return Err(Failure::new(Exit::Usage, message).hint(hint));
+        };
+
+        let address = SocketAddr::new(ip, port);
+        TcpListener::bind(address).map_err(|error| {
+            let hint = format!("Stop the process that uses it, or choose another {option}.");
+            Failure::new(Exit::Unavailable, message).because(&error).hint(hint)
+        })?;
+        Ok(address)
     }
 
     /// Takes consecutive ports, and replaces each busy one with the next free port after them.

@@ -52,7 +52,9 @@ pub(super) fn prepare(cluster_dir: &ClusterDir, plans: &[NodePlan]) -> Result<()
     certs::ensure_authority(&dir)?;
     for NodePlan { name, config, .. } in plans {
         let chosen =
-            [config.listen.http, config.listen.thrift, config.listen.redis].into_iter().flatten();
+            [config.listen.http, config.listen.thrift, config.listen.redis, config.listen.sentinel]
+                .into_iter()
+                .flatten();
         let chosen = chosen.filter(|it| !it.ip().is_unspecified()).map(|it| it.ip().to_string());
         let mut hosts: Vec<String> = HOSTS.map(str::to_owned).into_iter().chain(chosen).collect();
         hosts.sort_unstable();
