@@ -17,6 +17,8 @@ install_debian_packages() {
     command -v redis-server >/dev/null || packages+=(redis-server)
     command -v ip >/dev/null || packages+=(iproute2)
     command -v npm >/dev/null || packages+=(nodejs npm)
+    command -v php >/dev/null || packages+=(php-cli)
+    [ -f /usr/share/php/Predis/Autoloader.php ] || packages+=(php-predis)
     local pair
     for pair in curl:curl openssl:openssl chromium:chromium promtool:prometheus thrift:thrift-compiler etcd:etcd-server; do
         command -v "${pair%:*}" >/dev/null || packages+=("${pair#*:}")
