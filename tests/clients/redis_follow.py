@@ -129,6 +129,21 @@ def check_shared_source(fixture):
     assert fixture.target("MGET", *keys) == source("MGET", *keys)
 
 
+def check_replica_as_source(fixture):
+    """The import waits for the writes to stop, but not for the keys that expire."""
+    (primary, _), (replica, _) = (fixture.start_server({"repl-diskless-sync-delay": 0}) for _ in range(2))
+    replica("REPLICAOF", HOST, primary.port)
+    primary.pipeline(("SET", f"string:brief{it}", 1, "PX", 50 * it) for it in range(1, 3000))
+    wait_until(lambda: primary("INCR", "string:count") and primary("WAIT", 1, 100) == 1)
+    process, log, has_copied = start_import(fixture, fixture.target.port, [url(replica), "--follow=1"])
+    wait_until(lambda: primary("INCR", "string:count") and has_copied(1))
+    end = time.monotonic() + 2
+    wait_until(lambda: primary("INCR", "string:count") and end < time.monotonic())
+    assert process.wait(60) == 0, log.read_text()
+    keys = ("string:count", "string:brief2999")
+    assert fixture.target("MGET", *keys) == primary("MGET", *keys)
+
+
 def check_eviction_warning(fixture, source):
     address = f"--address={HOST}:{fixture.target.port}"
     fixture.evenkeel("keyspace", "create", "small", "--replication=primary-replica", "--memory-max=8MiB", address)
@@ -178,6 +193,7 @@ def main():
         check_failover_of_the_source(fixture)
         check_failover_behind_one_address(fixture)
         check_shared_source(fixture)
+        check_replica_as_source(fixture)
         fill(source, int(count))
         check_follow(fixture, source, Client(int(victim_port)))
         for _, keyspace in DATABASES:

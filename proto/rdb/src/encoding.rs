@@ -29,6 +29,11 @@ pub(crate) enum Encoding {
     ExpiringListpack {
         has_earliest: bool,
     },
+    /// See `template`.
+    CompactHash {
+        has_names: bool,
+        is_packed: bool,
+    },
     /// A count and that many ziplists.
     Quicklist,
     /// A count and that many nodes, each tagged as a plain element (1) or a listpack (2).
@@ -87,6 +92,7 @@ impl Encoding {
             26 => Self::Stream { version: 4 },
             27 => Self::Stream { version: 5 },
             ARRAY_TYPE => Self::Array,
+            29..=32 => Self::CompactHash { has_names: code % 2 == 1, is_packed: code <= 30 },
             _ => return None,
         })
     }
@@ -96,7 +102,7 @@ impl Encoding {
             Self::String => Kind::String,
             Self::Strings(kind) | Self::Packed(kind, _) => kind,
             Self::SortedSet { .. } => Kind::SortedSet,
-            Self::Hash(_) | Self::ExpiringListpack { .. } => Kind::Hash,
+            Self::Hash(_) | Self::ExpiringListpack { .. } | Self::CompactHash { .. } => Kind::Hash,
             Self::Quicklist | Self::TaggedQuicklist => Kind::List,
             Self::Stream { .. } => Kind::Stream,
             Self::Module | Self::OldModule | Self::Array => Kind::Other,

@@ -8,13 +8,14 @@ use crate::encoding::{Dialect, Encoding};
 use crate::error::{Cause, Result, check};
 use crate::input::Input;
 use crate::reader::Reader;
-use crate::{Error, Event, Key, Visitor, header, module, value};
+use crate::{Error, Event, Key, Visitor, header, module, template, value};
 
 const BUFFER_BYTES: usize = 64 << 10;
 /// A diskless transfer ends with this many hexadecimal digits, which `redis-cli` cannot cut from a pipe.
 const END_MARK_BYTES: usize = 40;
 const FIRST_VERSION_WITH_CHECKSUM: u16 = 5;
 
+const REDIS_HASH_TEMPLATE: u8 = 242;
 pub(crate) const REDIS_KEY_METADATA: u8 = 243;
 const VALKEY_SLOT_IMPORT: u8 = 243;
 const SLOT_INFO: u8 = 244;
@@ -79,6 +80,7 @@ fn read_records(reader: &mut Reader<'_>, dialect: Dialect) -> Result<()> {
                 reader.skip_string()?;
                 reader.repeat(|reader| reader.skip_lengths(2))?;
             }
+            REDIS_HASH_TEMPLATE if dialect == Dialect::Redis => template::read_record(reader)?,
             REDIS_KEY_METADATA => module::skip_key_metadata(reader)?,
             code => {
                 let encoding = Encoding::of(code, dialect).ok_or(Cause::UnknownType(code))?;

@@ -5,7 +5,7 @@ use crate::error::{Cause, Result};
 use crate::input::Input;
 
 const HEADER_BYTES: usize = 9;
-const REDIS_VERSION_MAX: u16 = 14;
+const REDIS_VERSION_MAX: u16 = 15;
 pub(crate) const VALKEY_VERSION: u16 = 80;
 
 /// Returns the file's dialect and version.

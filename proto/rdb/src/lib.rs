@@ -1,12 +1,12 @@
 //! A streaming reader of Redis RDB files and `DUMP` payloads.
 //!
-//! It reads RDB versions 1 to 14 (Redis up to 8.8, Valkey up to 8) and 80 (Valkey 9), and passes
+//! It reads RDB versions 1 to 15 (Redis up to 8.10, Valkey up to 8) and 80 (Valkey 9), and passes
 //! each value to a [`Visitor`] one element at a time.
 //!
 //! The input is untrusted. No length field decides the size of a large allocation, and a string
 //! over [`STRING_BYTES_MAX`], or over 512 MiB if it is a key's whole value, is passed over.
 //! The reader holds one element or packed node at a time,
-//! and the pending list of one consumer group.
+//! the pending list of one consumer group, and the field names that compact hashes share.
 //!
 //! ```
 //! use std::ops::ControlFlow;
@@ -37,6 +37,7 @@ mod module;
 mod packed;
 mod reader;
 mod stream;
+mod template;
 mod value;
 #[doc(hidden)]
 mod writer;

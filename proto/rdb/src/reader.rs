@@ -14,6 +14,7 @@
 use crate::cursor::big_endian;
 use crate::error::{Cause, Result, SHOWN_KEY_BYTES_MAX, check};
 use crate::input::Input;
+use crate::template::Templates;
 use crate::{Element, Error, Event, Key, Kind, STRING_BYTES_MAX, Skip, Visitor, lzf};
 
 /// The size of the largest string value in Redis.
@@ -26,6 +27,7 @@ const ELEMENT_BYTES: u64 = 16;
 
 pub(crate) struct Reader<'a> {
     pub(crate) input: Input<'a>,
+    pub(crate) templates: Templates,
     visitor: &'a mut dyn Visitor,
     /// The start of the current key's name, for error messages.
     key: Option<Vec<u8>>,
@@ -45,6 +47,7 @@ impl<'a> Reader<'a> {
     pub(crate) fn new(input: Input<'a>, visitor: &'a mut dyn Visitor) -> Self {
         Self {
             input,
+            templates: Templates::default(),
             visitor,
             key: None,
             skip: None,
@@ -92,6 +95,14 @@ impl<'a> Reader<'a> {
 
     pub(crate) fn is_skipping(&self) -> bool {
         self.skip.is_some()
+    }
+
+    /// Lets `read` get the strings even of a skipped value.
+    pub(crate) fn without_skipping<T>(&mut self, read: impl FnOnce(&mut Self) -> T) -> T {
+        let skip = self.skip.take();
+        let result = read(self);
+        self.skip = skip.or(self.skip.take());
+        result
     }
 
     /// Reads a count and calls `read` that many times. `read` must consume at least one byte.

@@ -4,7 +4,7 @@ use crate::encoding::{ARRAY_TYPE, Encoding, FieldExpiry};
 use crate::error::{Cause, Result, check};
 use crate::packed::{Format, Item, Items};
 use crate::reader::Reader;
-use crate::{Element, Kind, Skip, module, stream};
+use crate::{Element, Kind, Skip, module, stream, template};
 
 pub(crate) fn read(reader: &mut Reader<'_>, encoding: Encoding) -> Result<()> {
     match encoding {
@@ -22,6 +22,9 @@ pub(crate) fn read(reader: &mut Reader<'_>, encoding: Encoding) -> Result<()> {
                 reader.time()?;
             }
             read_packed(reader, Format::Listpack, packed_expiring_field)
+        }
+        Encoding::CompactHash { has_names, is_packed } => {
+            template::read_hash(reader, has_names, is_packed)
         }
         Encoding::Quicklist => {
             reader.repeat(|reader| read_packed(reader, Format::Ziplist, packed_bytes))

@@ -105,6 +105,29 @@ fn a_listpack_item_size_may_have_a_leading_zero() {
 }
 
 #[test]
+fn compact_hashes_get_their_names_from_the_templates_of_the_file() {
+    let templates = b"\xf2\x07\x02\x01a\x01b\xf2\x09\x01\x01c";
+    let fields = ["a", "b", "c"].map(|name| field(name, None));
+    let packed = Sample::new(30, &listpack(b"\x07 \x81v \x81v"), Kind::Hash, &fields[..2]);
+    let plain = Sample::new(32, b"\x09\x01v", Kind::Hash, &fields[2..]);
+    let events = file_events(&file(&join![templates, packed.record(), plain.record()])).unwrap();
+    assert_eq!(events, join![packed.events, plain.events]);
+
+    let with_values = |items| join![templates, b"\x1e\x01k", listpack(items)];
+    for (records, message) in [
+        (plain.record(), "unknown template"),
+        (join![templates, templates], "two hash templates have one id"),
+        (with_values(b"\x07 \x81v"), "fewer values than fields"),
+        (with_values(b"\x09 \x81v \x81v"), "more values than fields"),
+        (join![b"\xf2\0", length(u64::MAX), vec![0; 5 << 20]], "too large"),
+    ] {
+        let error = file_events(&file(&records)).unwrap_err();
+        assert!(error.to_string().contains(message), "{error}");
+    }
+    assert!(dump_events(&plain.dump(15)).unwrap_err().to_string().contains("unknown template"));
+}
+
+#[test]
 fn a_checksum_may_be_absent_or_disabled() {
     assert_eq!(file_events(b"REDIS0004\xff").unwrap(), []);
     assert_eq!(file_events(&join![b"REDIS0005\xff", [0; 8]]).unwrap(), []);
@@ -142,7 +165,7 @@ fn errors_name_the_cause_and_the_place() {
         (b"\x1f\x8b\x08", "gzip"),
         (b"*2\r\n$6\r\nSELECT", "append-only file"),
         (b"file appendonly.aof.1.base.rdb", "AOF manifest"),
-        (b"REDIS0015", "version 15 is too new"),
+        (b"REDIS0016", "version 16 is too new"),
         (b"VALKEY081", "version 81 is too new"),
         (b"REDIS0009\0\x02k\n\x05a", r#"truncated (at byte 15, in key "k\n")"#),
         (&long_key, "xxx...\")"),

@@ -42,7 +42,7 @@ pub(crate) fn key() -> Key {
 }
 
 pub(crate) fn file(records: &[u8]) -> Vec<u8> {
-    with_checksum(&join![b"REDIS0014", records, [0xff]])
+    with_checksum(&join![b"REDIS0015", records, [0xff]])
 }
 
 pub(crate) fn with_checksum(bytes: &[u8]) -> Vec<u8> {
@@ -97,7 +97,7 @@ pub(crate) fn expiring_fields() -> [Element; 2] {
     [field("a", Some(50)), field("b", None)]
 }
 
-fn field(name: &str, expires_at_ms: Option<u64>) -> Element {
+pub(crate) fn field(name: &str, expires_at_ms: Option<u64>) -> Element {
     Element::Field { name: name.into(), value: b"v".to_vec(), expires_at_ms }
 }
 
@@ -141,6 +141,10 @@ pub(crate) fn all() -> Vec<Sample> {
         new(25, &join![time(50), triples], Hash, &expiring),
         new(28, b"\x02\x01\0\0\x03\x01x\x05\x0112345678", Other, &[])
             .skipped(Skip::UnknownType(28)),
+        new(29, &join![[0], listpack(b"\x81a"), listpack(b"\x07 \x81v")], Hash, &fields),
+        new(29, &join![b"\x01\x01\x01a", listpack(b"\x07 \x81v")], Hash, &fields),
+        new(31, &join![[0], listpack(b"\x81a"), b"\x01v"], Hash, &fields),
+        new(31, b"\x01\x01\x01a\x01v", Hash, &fields),
     ];
     samples.extend([15, 19, 21, 26, 27].map(stream));
     samples

@@ -270,6 +270,8 @@ impl<'a> Primary<'a> {
             && (lacks_statistics
                 || UNREPORTED.split(' ').any(|it| differs(&format!("cmdstat_{it}"))));
         self.has_stale_streams |= has_unreported;
+        // A replica counts the deletions that its primary sends for expired keys.
+        self.is_shared |= latest.get("role") == "slave";
         let is_resized = targets
             .by_database
             .keys()
