@@ -1,4 +1,4 @@
-about: Hashes are dumped and restored in parts, and sparse bitmaps are copied, while nodes are killed.
+about: Hashes and a large string move in parts, and sparse bitmaps are copied and combined, while nodes are killed.
 nodes: 3
 lasts: 6s
 clients: 1

@@ -265,6 +265,8 @@ planted_bugs! {
     FlushNotReplicated => "node/flush-not-replicated",
     /// `DUMP` joins the pages of a value that has changed between them.
     DumpMixesVersions => "node/dump-mixes-versions",
+    /// A `GET` returns pages of different values.
+    GetMixesVersions => "node/get-mixes-versions",
     /// The keys of an in-memory keyspace expire by this node's wall clock, even if that is wrong.
     CacheTrustsOwnClock => "node/cache-trusts-own-clock",
     /// No third node relays a broken link.

@@ -25,6 +25,7 @@ use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
 use evenkeel_node::api::PipelineOrder;
+use evenkeel_node::node::MemoryClaim;
 use evenkeel_runtime::net::{TcpReader, TcpStream, TcpWriter};
 use evenkeel_runtime::{clock, either, sleep, timeout, yield_now};
 use evenkeel_wire::reply::Reply;
@@ -49,6 +50,7 @@ use crate::stopwatch::Stopwatch;
 
 mod admission;
 mod completions;
+mod large_strings;
 mod linger;
 mod payload;
 mod push;
@@ -109,6 +111,8 @@ struct ReadState {
     is_admitted: bool,
     /// The parser's limits for the next command, if `receive_payload` has read it.
     payload_limits: Option<resp::Limits>,
+    /// The memory for the copy of that command.
+    payload_claim: Option<MemoryClaim>,
 }
 
 /// The reason why the read half stopped starting commands.
@@ -124,7 +128,7 @@ enum Stop {
     Blocked,
     /// The next command needs this many bytes, which other clients hold.
     NeedsMemory(usize),
-    /// The next command is a `RESTORE` with a payload of this many bytes.
+    /// The next command has a payload of this many bytes.
     NeedsPayload(usize),
     /// The time slice is used up.
     NeedsYield,
@@ -220,6 +224,9 @@ impl<S: Service> Connection<S> {
             }
             if write_half.as_mut().poll(context).is_ready() {
                 return Poll::Ready(false);
+            }
+            if self.replies.borrow().has_unread_strings() {
+                self.read_next_string();
             }
             let unsent = self.count_output();
             if self.shared.settings.borrow().limits.output_size_max < unsent
@@ -460,6 +467,7 @@ impl<S: Service> Connection<S> {
                     }
                     taken += consumed;
                     if input.payload_limits.take().is_some() {
+                        input.payload_claim = None;
                         self.counted_payload.update(0, &self.shared.metrics.pending_bytes);
                     }
                     if session.closing {

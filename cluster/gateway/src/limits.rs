@@ -148,7 +148,7 @@ impl Default for Limits {
             pipeline_count_max: 1024,
             pipeline_size_max: 32 * MIB,
             pipeline_size_total_max: TOTAL_SIZE_DEFAULT / 2,
-            transaction_count_max: 16 * 1024,
+            transaction_count_max: limits::ARGUMENT_COUNT_MAX,
             transaction_size_max: 16 * MIB,
             output_size_high: 16 * MIB,
             output_size_max: 256 * MIB,
@@ -198,9 +198,20 @@ impl Limits {
         self.output_size_max / 2
     }
 
-    /// Returns the maximum size of the payload of a `RESTORE`, in bytes. Two of them fit beside each other.
+    /// Returns how much of the commands in flight a large argument counts as at most, in bytes. Two of them fit beside
+    /// each other.
+    pub(crate) fn payload_share(&self) -> usize {
+        self.replies_total_max() / 2
+    }
+
+    /// Returns the maximum size of the payload of a `RESTORE`, in bytes.
     pub(crate) fn payload_size_max(&self) -> usize {
-        (self.replies_total_max() / 2).min(PAYLOAD_SIZE_MAX)
+        self.payload_share().clamp(limits::LARGE_STRING_SIZE_MAX, PAYLOAD_SIZE_MAX)
+    }
+
+    /// Returns the maximum size of a value that `SET` takes and `GET` returns, in bytes.
+    pub(crate) fn string_size_max(&self) -> usize {
+        limits::LARGE_STRING_SIZE_MAX.min(self.reply_size_max().saturating_sub(64))
     }
 
     /// Returns the limits for a client that has to log in first.

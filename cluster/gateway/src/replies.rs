@@ -15,7 +15,9 @@ use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, BytesMut};
 use evenkeel_node::api::{PendingReply, Ticket};
+use evenkeel_node::command::UnreadString;
 use evenkeel_wire::reply::{Protocol, Reply, write_error};
+use evenkeel_wire::table::Name;
 use smallvec::SmallVec;
 
 /// Buffers of at least this size are moved instead of copied. For them, the copy costs more than
@@ -46,14 +48,20 @@ pub(crate) struct CommandRecord {
     pub(crate) size: usize,
     /// Number of arguments, including the command name.
     pub(crate) argument_count: usize,
-    /// The first argument after the name, truncated, for the slow log.
+    /// The first argument after the name, truncated to the size of a key.
     pub(crate) argument: SmallVec<[u8; 32]>,
+    /// The number of the connection's commands up to this one.
+    pub(crate) position: u64,
 }
 
 /// Where a pending reply comes from.
 pub(crate) enum Source {
     Future(PendingReply),
     Ticket(Ticket),
+    /// A `GET` that waits for `Replies::begin_unread_string`.
+    Unread(UnreadString),
+    /// That `GET` afterwards.
+    Pages(PendingReply),
 }
 
 struct Pending {
@@ -85,6 +93,8 @@ pub(crate) struct Replies {
     pending_count: usize,
     /// The number of pending replies that are futures.
     future_count: usize,
+    /// The number of those that are `Source::Unread`.
+    unread_count: usize,
     pending_size: usize,
     ready_size: usize,
     /// `output` has all replies to some batch.
@@ -112,18 +122,27 @@ impl Pending {
         context: &mut Context<'_>,
         size_max: usize,
         output: &mut BytesMut,
-        on_complete: &mut impl FnMut(&CommandRecord, &[u8]),
     ) -> Poll<()> {
-        let start = output.len();
         let reply = match &mut self.source {
-            Source::Future(future) => Some(ready!(future.as_mut().poll(context))),
+            Source::Future(future) | Source::Pages(future) => {
+                Some(ready!(future.as_mut().poll(context)))
+            }
+            Source::Unread(_) => return Poll::Pending,
             Source::Ticket(ticket) => ready!(ticket.poll_into(context, self.protocol, output)),
         };
         if let Some(reply) = reply {
             encode(&reply, self.protocol, size_max, output);
         }
-        self.finish(output, start, on_complete);
         Poll::Ready(())
+    }
+
+    /// Returns the string that a `GET` must read in pages, if its encoded reply tells of one.
+    #[inline]
+    fn unread_string(&self, encoded: &[u8]) -> Option<UnreadString> {
+        let line = encoded.strip_prefix(b"-")?;
+        let is_first_try =
+            self.record.command == Name::Get as usize && !matches!(self.source, Source::Pages(_));
+        UnreadString::decode(str::from_utf8(line).ok().filter(|_| is_first_try)?.trim_end())
     }
 
     /// Reports the reply that begins at `start`, and removes it if it is suppressed.
@@ -196,6 +215,7 @@ impl Replies {
         self.has_unpolled = true;
         self.pending_count += 1;
         self.future_count += usize::from(matches!(source, Source::Future(_)));
+        self.unread_count += usize::from(matches!(source, Source::Unread(_)));
         self.pending_size += record.size;
         self.queue.push_back(Entry::Pending(Pending { source, protocol, suppressed, record }));
     }
@@ -239,11 +259,20 @@ impl Replies {
                     append(&mut self.output, buffer);
                 }
                 Entry::Pending(pending) => {
-                    if pending.poll(context, size_max, &mut self.output, on_complete).is_pending() {
+                    let start = self.output.len();
+                    if pending.poll(context, size_max, &mut self.output).is_pending() {
                         return;
                     }
-                    self.pending_count -= 1;
                     self.future_count -= usize::from(matches!(pending.source, Source::Future(_)));
+                    if let Some(found) = pending.unread_string(&self.output[start..]) {
+                        self.output.truncate(start);
+                        self.unread_count += 1;
+                        pending.source = Source::Unread(found);
+                        return;
+                    }
+
+                    pending.finish(&mut self.output, start, on_complete);
+                    self.pending_count -= 1;
                     self.pending_size -= pending.record.size;
                 }
             }
@@ -261,16 +290,44 @@ impl Replies {
             let Entry::Pending(pending) = entry else { continue };
             let Source::Future(future) = &mut pending.source else { continue };
             let Poll::Ready(reply) = future.as_mut().poll(context) else { continue };
-            self.pending_count -= 1;
             self.future_count -= 1;
-            self.pending_size -= pending.record.size;
 
             let mut buffer = BytesMut::with_capacity(QUEUED_CAPACITY);
             encode(&reply, pending.protocol, size_max, &mut buffer);
+            if let Some(found) = pending.unread_string(&buffer) {
+                self.unread_count += 1;
+                pending.source = Source::Unread(found);
+                continue;
+            }
+
+            self.pending_count -= 1;
+            self.pending_size -= pending.record.size;
             pending.finish(&mut buffer, 0, on_complete);
             self.ready_size += buffer.len();
             *entry = Entry::Ready(buffer);
         }
+    }
+
+    pub(crate) fn has_unread_strings(&self) -> bool {
+        self.unread_count != 0
+    }
+
+    /// Has `read` provide the first reply, if that is an unread string and all earlier ones were taken. Returns whether
+    /// it has.
+    pub(crate) fn begin_unread_string(
+        &mut self,
+        read: impl FnOnce(&CommandRecord, UnreadString) -> PendingReply,
+    ) -> bool {
+        if !self.has_output()
+            && let Some(Entry::Pending(pending)) = self.queue.front_mut()
+            && let Source::Unread(found) = pending.source
+        {
+            pending.source = Source::Pages(read(&pending.record, found));
+            self.unread_count -= 1;
+            self.has_unpolled = true;
+            return true;
+        }
+        false
     }
 
     /// Returns whether some pending reply has no waker yet.

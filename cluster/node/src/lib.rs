@@ -98,7 +98,7 @@ pub mod export {
 pub mod node {
     pub use crate::server::Node;
     #[doc(hidden)]
-    pub use crate::server::{AnnouncedAddress, FailoverError, RedisNode};
+    pub use crate::server::{AnnouncedAddress, FailoverError, MemoryClaim, RedisNode};
 }
 
 /// Replies that the gateway gives on the node's behalf.

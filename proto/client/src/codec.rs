@@ -2,6 +2,7 @@
 //! blocking client use them.
 
 use bytes::{Buf, BytesMut};
+use evenkeel_wire::limits::LARGE_STRING_SIZE_MAX;
 use evenkeel_wire::reply::{self, Limits, Reply, ReplyError, Scanner};
 use evenkeel_wire::resp;
 
@@ -18,9 +19,12 @@ pub(crate) struct Codec {
     /// Received bytes that have not been decoded.
     incoming: BytesMut,
     scanner: Scanner,
-    limits: Limits,
     /// Number of buffered or sent commands whose replies have not been decoded.
     outstanding: usize,
+}
+
+fn limits() -> Limits {
+    Limits { bulk_size_max: LARGE_STRING_SIZE_MAX, ..Limits::default() }
 }
 
 impl Codec {
@@ -52,10 +56,10 @@ impl Codec {
     /// does not subscribe to anything.
     pub(crate) fn decode(&mut self) -> Result<Option<Reply>, ReplyError> {
         loop {
-            let Some(size) = self.scanner.scan(&self.incoming, &self.limits)? else {
+            let Some(size) = self.scanner.scan(&self.incoming, &limits())? else {
                 return Ok(None);
             };
-            let (reply, decoded) = reply::decode(&self.incoming[..size], &self.limits)?
+            let (reply, decoded) = reply::decode(&self.incoming[..size], &limits())?
                 .expect("the scanner found a complete reply");
             assert_eq!(decoded, size, "the scanner and the decoder agree on the size");
             self.incoming.advance(size);

@@ -8,6 +8,7 @@ use evenkeel_runtime as runtime;
 use evenkeel_runtime::net::{TcpReader, TcpStream, TcpWriter};
 use evenkeel_runtime::simulated;
 use evenkeel_wire::reply::{self, Limits, Reply};
+use evenkeel_wire::resp;
 
 use crate::environment::fault::NodeIndex;
 use crate::reports::commands::Recorder;
@@ -79,6 +80,14 @@ impl PushSession {
         Some(replies)
     }
 
+    /// Sends a command that is too large to be inline, or to be recorded.
+    pub(super) async fn ask_large(&mut self, arguments: &[&[u8]]) -> Option<Reply> {
+        let mut command = Vec::new();
+        resp::write_command(arguments, &mut command);
+        runtime::timeout(self.limit, self.writer.write_all(&command)).await.ok()?.ok()?;
+        runtime::timeout(self.limit, self.receive()).await.ok()?
+    }
+
     /// Sends commands in a transaction if `form` is `multi`, and one whose key comes first in a script if it is
     /// `script`. Returns the last command's own reply, or the error of the whole.
     pub(super) async fn ask_as(&mut self, form: &str, lines: &str) -> Option<Reply> {
@@ -130,8 +139,9 @@ impl PushSession {
     }
 
     async fn receive(&mut self) -> Option<Reply> {
+        let limits = Limits { bulk_size_max: usize::MAX, ..Limits::default() };
         loop {
-            let Some((reply, size)) = reply::decode(&self.input, &Limits::default()).ok()? else {
+            let Some((reply, size)) = reply::decode(&self.input, &limits).ok()? else {
                 self.input.reserve(4096);
                 self.reader.read(&mut self.input).await.ok().filter(|size| *size != 0)?;
                 continue;

@@ -32,9 +32,9 @@ fn keys_and_values_are_any_bytes() {
     let value: Vec<u8> = (0..=255).cycle().take(100_000).collect();
     check(&run_on_node(&cluster, &[OsStr::new("set"), key], &value), 0, b"");
     check(&run_on_node(&cluster, &[OsStr::new("get"), key], b""), 0, &value);
-    let oversized = run_on_node(&cluster, &[OsStr::new("set"), key], &vec![0; 9 << 20]);
+    let oversized = run_on_node(&cluster, &[OsStr::new("set"), key], &vec![0; 121 << 20]);
     check(&oversized, 1, b"");
-    assert!(oversized.err.contains("value size limit of 8388608 bytes"), "{}", oversized.err);
+    assert!(oversized.err.contains("value size limit of 125829120 bytes"), "{}", oversized.err);
     check(&run_line(&cluster, "set short v\u{e4}lue --ttl 1000"), 0, b"");
     check(&run_line(&cluster, "get short"), 0, "v\u{e4}lue".as_bytes());
 

@@ -104,6 +104,77 @@ fn a_large_value_is_dumped_while_it_changes_and_restored_whole() {
 
 #[test]
 #[ignore = "ci"]
+fn a_string_that_exceeds_a_request_is_set_and_read_through_every_node() {
+    let temp = TempDir::new();
+    let cluster = Cluster::start_small(&temp.path, 2);
+    let value = incompressible(1, 17 << 20);
+    let [whole, shorter] = [value.len(), 9 << 20].map(|size| Reply::Bulk(value[..size].to_vec()));
+    let key = "k".repeat(300);
+    let set = |client: &mut Resp, line: &str, size: usize| {
+        let words = line.split(' ').map(|word| match word {
+            "KEY" => key.as_bytes(),
+            "VALUE" => &value[..size],
+            _ => word.as_bytes(),
+        });
+        client.call(&Vec::from_iter(words)).unwrap()
+    };
+
+    for keyspace in ["default", "shared", "cache"] {
+        let mut clients =
+            [1, 2].map(|node| cluster.connect(if keyspace == "cache" { 1 } else { node }));
+        clients.iter_mut().for_each(|client| check(client, &format!("SELECT {keyspace}"), "OK"));
+        wait_until("the keyspace is ready", || {
+            clients[0].ask(&format!("DEL {key}")) == Reply::Integer(0)
+        });
+        assert_eq!(set(&mut clients[0], "SET KEY VALUE XX", 9 << 20), Reply::Null);
+        assert_eq!(set(&mut clients[0], "SETNX KEY VALUE", 9 << 20), Reply::Integer(1));
+        assert!(set(&mut clients[1], "SET KEY VALUE GET EX 900", value.len()) == shorter);
+        assert!(matches!(clients[0].ask(&format!("TTL {key}")), Reply::Integer(700..=900)));
+
+        for client in &mut clients {
+            let lines = ["GET KEY", "EXPIRE KEY 800", "GET KEY", "DBSIZE"]
+                .map(|line| line.replace("KEY", &key));
+            let one = Reply::Integer(1);
+            assert!(
+                client.ask_all(lines.into_iter())
+                    == [whole.clone(), one.clone(), whole.clone(), one],
+                "{keyspace}"
+            );
+        }
+
+        // The later write may win, but its value is never the reply.
+        let replies =
+            clients[1].ask_all([format!("GET {key}"), format!("SET {key} later")].into_iter());
+        assert!(
+            replies[0] == whole
+                || matches!(&replies[0], Reply::Error(text) if text.starts_with("TRYAGAIN"))
+        );
+    }
+
+    let client = &mut cluster.connect(1);
+    create(client, "regions", "multi-master");
+    assert!(words(set(client, "SETEX KEY 9 VALUE", 9 << 20)).contains("at most 122880"));
+    client.send("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$200000000");
+    assert!(words(client.reply().unwrap()).contains("with APPEND"));
+}
+
+#[test]
+#[ignore = "ci"]
+fn a_transaction_takes_a_hundred_thousand_small_commands() {
+    let node = Standalone::start(&["cluster.shards=4"]);
+    let client = &mut node.connect();
+    for keyspace in ["default", "shared"] {
+        check(client, &format!("SELECT {keyspace}"), "OK");
+        let pairs =
+            (0..50_000).map(|number| format!("SET key{number} 1; HSET hash field{number} 1"));
+        exec(client, &Vec::from_iter(pairs).join("; "), "Array([Simple(\"OK\"), Integer(1)");
+        check(client, "DBSIZE", "Integer(50001)");
+        check(client, "HLEN hash", "Integer(50000)");
+    }
+}
+
+#[test]
+#[ignore = "ci"]
 fn a_transaction_flushes_and_refills_a_database_with_one_shard() {
     let node = Standalone::start(&["cluster.shards=4"]);
     let (client, other) = (&mut node.connect(), &mut node.connect());

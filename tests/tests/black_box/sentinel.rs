@@ -1,8 +1,11 @@
 //! The listener for Sentinel clients.
 
+use std::process::Command;
+
 use crate::backup_keyspaces::ok;
 use crate::binary::{TempDir, run, signal};
 use crate::cluster::{Cluster, free_ports, wait_until};
+use crate::programs::{node_js, output_of, program};
 use crate::resp::{Reply, Resp, check, words};
 
 fn start(temp: &TempDir, nodes: u16, arguments: &[&str]) -> Cluster {
@@ -156,6 +159,35 @@ fn a_node_that_is_cut_off_names_itself_if_it_still_serves() {
     assert_eq!(agreed_master(&cluster, &[alone]), alone);
     assert!(words(client.ask("ROLE")).starts_with("master"));
     assert_eq!(client.ask("HSET cart apples 2"), Reply::Integer(1));
+}
+
+/// The script freezes the master, and kills the next.
+fn run_failover_script(mut script: Command) {
+    let temp = TempDir::new();
+    let cluster = start(&temp, 3, &[]);
+    agreed_master(&cluster, &[1, 2, 3]);
+    let argument = |node| {
+        let process_id = cluster.node_process_id(node).unwrap();
+        format!("{}:{}:{process_id}", cluster.sentinel_port_of(node), cluster.redis_port_of(node))
+    };
+    assert!(output_of(script.args([1, 2, 3].map(argument))).ends_with("all passed\n"));
+}
+
+#[test]
+#[ignore = "ci"]
+fn predis_leaves_a_frozen_and_a_killed_master() {
+    let Some(php) = program("php") else { return };
+    let mut script = Command::new(php);
+    script.arg("clients/predis_sentinel.php");
+    run_failover_script(script);
+}
+
+#[test]
+#[ignore = "ci"]
+fn node_redis_leaves_a_frozen_and_a_killed_master() {
+    let Some(mut script) = node_js() else { return };
+    script.arg("clients/node_redis_sentinel.cjs");
+    run_failover_script(script);
 }
 
 #[test]

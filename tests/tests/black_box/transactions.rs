@@ -85,12 +85,12 @@ fn a_transaction_past_a_limit_or_on_a_full_disk_writes_nothing() {
     }
     exec(
         client,
-        &format!("SET a {}{}", "x".repeat(999_999), "; COPY a b REPLACE".repeat(80)),
+        &format!("SET a {}{}", "x".repeat(999_999), "; COPY a b REPLACE".repeat(4400)),
         "overwritten values",
     );
     exec(
         client,
-        &format!("SET a 1; SET b {}{}", "x".repeat(999_999), "; BITCOUNT b".repeat(300)),
+        &format!("SET a 1; SET b {}{}", "x".repeat(999_999), "; BITCOUNT b 0 0".repeat(4400)),
         "would process",
     );
     eval(client, "redis.call('mset', 'a', 1, 'b', 1) table.insert({}, -2^28, 1)", "instructions");

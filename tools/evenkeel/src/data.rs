@@ -6,9 +6,9 @@ use std::net::SocketAddr;
 use std::os::unix::ffi::OsStrExt;
 
 use evenkeel_node::api::{Mode, slots};
-use evenkeel_node::command::STRING_SIZE_MAX;
 use evenkeel_runtime::block_on;
 use evenkeel_wire::error::ErrorKind;
+use evenkeel_wire::limits::LARGE_STRING_SIZE_MAX;
 use evenkeel_wire::reply::Reply;
 
 use crate::arguments::{
@@ -74,11 +74,12 @@ pub(crate) fn set(arguments: &SetArguments) -> Result<(), Failure> {
 fn read_value(input: impl Read) -> Result<Vec<u8>, Failure> {
     let mut value = Vec::new();
     input
-        .take(STRING_SIZE_MAX as u64 + 1)
+        .take(LARGE_STRING_SIZE_MAX as u64 + 1)
         .read_to_end(&mut value)
         .map_err(|error| Failure::new(Exit::Internal, "cannot read stdin").because(&error))?;
-    if STRING_SIZE_MAX < value.len() {
-        let message = format!("the input exceeds the value size limit of {STRING_SIZE_MAX} bytes");
+    if LARGE_STRING_SIZE_MAX < value.len() {
+        let message =
+            format!("the input exceeds the value size limit of {LARGE_STRING_SIZE_MAX} bytes");
         return Err(Failure::new(Exit::Failed, message).hint("Split it across several keys."));
     }
     Ok(value)

@@ -143,6 +143,9 @@ pub const VERSION_NODE_INDEXES: u32 = 6;
 /// A release that supports this cluster version can receive a snapshot as a live copy.
 #[doc(hidden)]
 pub const VERSION_LIVE_COPIES: u32 = 6;
+/// The cluster version at which `SET`, `GET` and `BITOP` move large strings in pages.
+#[doc(hidden)]
+pub const VERSION_STRING_PAGES: u32 = 6;
 /// The highest cluster version that this release supports.
 pub const VERSION_SUPPORTED: u32 = 6;
 

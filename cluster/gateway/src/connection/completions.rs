@@ -5,6 +5,7 @@ use evenkeel_runtime::clock;
 use evenkeel_wire::table::FLAG_BLOCKING;
 
 use crate::clients::Client;
+use crate::limits::SLOWLOG_ARGUMENT_SIZE_MAX;
 use crate::replies::CommandRecord;
 use crate::service::Service;
 use crate::shared::Shared;
@@ -77,7 +78,8 @@ impl<'a, S: Service> Completions<'a, S> {
     #[cold]
     fn record_slow(&self, record: &CommandRecord, duration_us: u64) {
         let name = Bytes::from(self.shared.command_names[record.command]);
-        let mut arguments = vec![name, Bytes::copy_from_slice(&record.argument)];
+        let argument = &record.argument[..record.argument.len().min(SLOWLOG_ARGUMENT_SIZE_MAX)];
+        let mut arguments = vec![name, Bytes::copy_from_slice(argument)];
         arguments.truncate(record.argument_count);
         let omitted_count = record.argument_count.saturating_sub(2);
         self.shared.record_slow(duration_us, arguments, omitted_count, self.client);

@@ -2,11 +2,12 @@
 //! handles it in the gateway.
 
 use bytes::BytesMut;
-use evenkeel_node::command::{Invocation, REPLY_SIZE_MAX};
+use evenkeel_node::command::{Invocation, REPLY_SIZE_MAX, STRING_SIZE_MAX, UnreadString};
 use evenkeel_runtime::clock;
 use evenkeel_wire::arguments::Arguments;
 use evenkeel_wire::command::{self, ClientCommand, Command, CommandError, ReplyMode};
 use evenkeel_wire::error::ErrorKind;
+use evenkeel_wire::limits::KEY_SIZE_MAX;
 use evenkeel_wire::reply::{Reply, write_error};
 use smallvec::SmallVec;
 
@@ -16,7 +17,7 @@ use crate::commands::registry::{InMulti, Parsed, Row};
 use crate::commands::{
     CommandContext, Outcome, access, data, redis_port, scripts, traffic, transaction,
 };
-use crate::limits::{ARGUMENT_OVERHEAD, Limits, SLOWLOG_ARGUMENT_SIZE_MAX, WATCH_OVERHEAD};
+use crate::limits::{ARGUMENT_OVERHEAD, Limits, WATCH_OVERHEAD};
 use crate::replies::{CommandRecord, Source, encode};
 use crate::service::{ReplyWriter, Service};
 use crate::session::{Mute, Order, Session};
@@ -90,6 +91,13 @@ impl<S: Service> Connection<S> {
                 self.run_timed(stopwatch, request, |request| {
                     self.run_or_queue(session, (row, &Parsed::Invalid(error)), request, limits)
                 });
+            }
+            Parsed::Data(command)
+                if STRING_SIZE_MAX < size
+                    && session.transaction.is_none()
+                    && let Some(outcome) = self.start_large_set(session, command) =>
+            {
+                self.run_timed(stopwatch, request, |request| self.reply(session, outcome, request));
             }
             Parsed::Data(command) if session.transaction.is_none() => {
                 // With a slow log threshold of 0, fast commands must be timed individually too.
@@ -265,6 +273,13 @@ impl<S: Service> Connection<S> {
                 DataOutcome::Sliced { ticket, reply_size } => {
                     self.defer_reply(session, Source::Ticket(ticket), reply_size, request)
                 }
+                DataOutcome::Other(Outcome::Reply(Reply::Error(text)))
+                    if command.as_get().is_some()
+                        && let Some(found) = UnreadString::decode(&text) =>
+                {
+                    session.is_barrier_pending = true;
+                    self.defer_reply(session, Source::Unread(found), 0, request)
+                }
                 DataOutcome::Other(outcome) => self.reply(session, outcome, request),
             }
     }
@@ -296,9 +311,8 @@ impl<S: Service> Connection<S> {
             started_us: request.started_us,
             size,
             argument_count: request.arguments.count(),
-            argument: SmallVec::from_slice(
-                &argument[..argument.len().min(SLOWLOG_ARGUMENT_SIZE_MAX)],
-            ),
+            argument: SmallVec::from_slice(&argument[..argument.len().min(KEY_SIZE_MAX)]),
+            position: self.client.command_count.get(),
         };
         let mut replies = self.replies.borrow_mut();
         replies.push_pending(source, session.protocol, request.suppressed, record);

@@ -10,6 +10,7 @@ fn push_pending(replies: &mut Replies, suppressed: bool) -> oneshot::Sender<Repl
     let (sender, receiver) = oneshot::channel();
     let future = Box::pin(async move { receiver.await.expect("the test sends a reply") });
     let record = CommandRecord {
+        position: 0,
         command: 0,
         keyspace: 0,
         started_us: 0,

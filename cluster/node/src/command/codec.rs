@@ -24,10 +24,12 @@ use prost::Message as _;
 use super::handlers::collections::row;
 use super::handlers::fold::FOLD;
 use super::handlers::streams;
+use super::handlers::string_pages::{SET_FROM, STRING_PAGE};
 use super::handlers::transfer::{DUMP_COPY, DUMP_PAGE, RESTORE_FROM};
 use super::registry::{self, DataCommand};
 use super::script::{Listing, Rights, Script, Source};
 use super::{Invocation, OwnedInvocation, Statement};
+use crate::types::bitmap::Operator;
 use crate::types::collection::Kind::Stream;
 
 const SCRIPT: &str = "\0script";
@@ -104,6 +106,15 @@ pub(crate) fn restore_from(
     query(&RESTORE_FROM, &Vec::from_iter(inputs))
 }
 
+pub(crate) fn string_page(operator: Operator, start: usize, keys: &[&[u8]]) -> OwnedInvocation {
+    let start = start.to_string();
+    query(&STRING_PAGE, &[&[operator.name().as_bytes(), start.as_bytes()], keys].concat())
+}
+
+pub(crate) fn set_from(key: &[u8], transfer_key: &[u8], options: &[&[u8]]) -> OwnedInvocation {
+    query(&SET_FROM, &[&[key, transfer_key], options].concat())
+}
+
 fn query(row: &'static DataCommand, inputs: &[&[u8]]) -> OwnedInvocation {
     let command = OwnedCommand::of(&[&[row.spec().name.as_bytes()], inputs].concat());
     OwnedInvocation::new(Some(row), command.arguments).expect("the key is that of a valid command")
@@ -115,9 +126,19 @@ pub(crate) fn decode_command(arguments: Vec<Bytes>) -> Result<OwnedInvocation, R
     let row = registry::find_for(List::of(&arguments));
     OwnedInvocation::new(
         row.or_else(|| {
-            [&LAST_ID, &DELIVERY, &BACKLOG, &FOLD, &DUMP_PAGE, &DUMP_COPY, &RESTORE_FROM]
-                .into_iter()
-                .find(is_named)
+            [
+                &LAST_ID,
+                &DELIVERY,
+                &BACKLOG,
+                &FOLD,
+                &DUMP_PAGE,
+                &DUMP_COPY,
+                &RESTORE_FROM,
+                &STRING_PAGE,
+                &SET_FROM,
+            ]
+            .into_iter()
+            .find(is_named)
         }),
         arguments,
     )

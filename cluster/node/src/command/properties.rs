@@ -56,6 +56,9 @@ pub(crate) const COMPARES: Properties = 1 << 21;
 /// `DUMP` or `RESTORE`, whose value may take several requests.
 pub(crate) const TRANSFERS: Properties = 1 << 22;
 
+/// `BITOP`, whose sources and result may take several requests.
+pub(crate) const COMBINES: Properties = 1 << 23;
+
 pub(super) fn only_if(condition: bool, properties: Properties) -> Properties {
     if condition { properties } else { 0 }
 }

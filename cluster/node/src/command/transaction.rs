@@ -92,6 +92,7 @@ impl Transaction {
         };
         let mut budget = self.has_scripts().then(start);
         buffer.usage.is_timed = budget.is_some();
+        buffer.usage.allows_long_work = environment.view.chunking().allows_long_work();
         let mut rights = None;
         let replies = self.statements.iter().map(|statement| {
             budget
@@ -203,8 +204,8 @@ fn execute(owned: &OwnedInvocation, buffer: &mut Buffer<'_>) -> Result<Reply, Re
     if let Some(request) = command.over_all_keys() {
         return all_keys::evaluate(request, buffer);
     } else if command.has(PROCESSES_STRINGS) {
-        let size = command.keys().map(|key| buffer.get(key).size()).sum();
-        buffer.usage.strings += command.extent().max(size);
+        // Of a string with chunks this is only the root. Its chunks count as they are read.
+        buffer.usage.strings += command.keys().map(|key| buffer.get(key).size()).sum::<usize>();
     }
     let (reply, _) = buffer.execute(&command, &|bytes| owned.share(bytes))?;
     buffer.effects.has_popped |= command.is_pop() && write_count != buffer.usage.write_count;

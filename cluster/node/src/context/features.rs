@@ -3,7 +3,8 @@
 use evenkeel_core::placement::catalog::{
     VERSION_BULK_WORK, VERSION_COMPACT, VERSION_FOLDS, VERSION_INHERITED_EVICTION,
     VERSION_LARGE_VALUES, VERSION_NODE_INDEXES, VERSION_ONE_FAILURE, VERSION_RUNS,
-    VERSION_SAVE_TRAILER, VERSION_SETTINGS, VERSION_SLICED_READS, VERSION_WARM_RESTARTS,
+    VERSION_SAVE_TRAILER, VERSION_SETTINGS, VERSION_SLICED_READS, VERSION_STRING_PAGES,
+    VERSION_WARM_RESTARTS,
 };
 
 /// A feature that needs a cluster version.
@@ -53,6 +54,8 @@ pub(crate) enum Feature {
     SharedScriptTexts,
     /// The `GET`s for one leader share a frame.
     SlicedReads,
+    /// `SET`, `GET` and `BITOP` move large strings in pages.
+    StringPages,
     /// A table of subscriptions is sent in parts.
     SubscriptionsInParts,
     /// A key's leader queues the blocked clients of all nodes.
@@ -91,6 +94,7 @@ impl Feature {
             Feature::Runs => VERSION_RUNS,
             Feature::SaveTrailer => VERSION_SAVE_TRAILER,
             Feature::SlicedReads => VERSION_SLICED_READS,
+            Feature::StringPages => VERSION_STRING_PAGES,
             Feature::WarmRestarts => VERSION_WARM_RESTARTS,
         }
     }

@@ -37,6 +37,38 @@ pub(crate) struct ListingRequest {
     pub(crate) pattern: Bytes,
 }
 
+/// The error of a `GET` whose string exceeds a reply. The client's node then reads it in pages, unless the `GET` is part
+/// of a transaction.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct UnreadString {
+    pub size: usize,
+    /// See `string_pages::stamp_of`.
+    pub stamp: u64,
+}
+
+impl UnreadString {
+    const PARTS: [&str; 3] = [
+        "ERR the command would read ",
+        " bytes of a string, but a reply has at most 15728640: use GETRANGE or DUMP (value ",
+        ")",
+    ];
+
+    /// Returns `None` for the text of any other error.
+    pub fn decode(text: &str) -> Option<UnreadString> {
+        let [start, middle, end] = UnreadString::PARTS;
+        let (size, stamp) = text.strip_prefix(start)?.strip_suffix(end)?.split_once(middle)?;
+        Some(UnreadString { size: size.parse().ok()?, stamp: u64::from_str_radix(stamp, 16).ok()? })
+    }
+}
+
+impl std::fmt::Display for UnreadString {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let [start, middle, end] = UnreadString::PARTS;
+        write!(formatter, "{start}{}{middle}{:x}{end}", self.size, self.stamp)
+    }
+}
+
 impl Refusal {
     /// Returns `None` for any other reply.
     pub(crate) fn decode(reply: &Reply) -> Option<Refusal> {
@@ -111,5 +143,9 @@ mod tests {
         assert_eq!(listing.encode(), Reply::error(text));
         assert_eq!(Refusal::decode(&Reply::error(text)), Some(Refusal::NeedsListing(listing)));
         assert_eq!(Refusal::decode(&Reply::error("ERR the transaction failed")), None);
+
+        let unread = UnreadString { size: 20_000_000, stamp: u64::MAX };
+        assert_eq!(UnreadString::decode(&unread.to_string()), Some(unread));
+        assert_eq!(UnreadString::decode(&format!("{unread} script: 1")), None);
     }
 }

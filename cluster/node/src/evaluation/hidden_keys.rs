@@ -11,6 +11,7 @@
 use std::sync::LazyLock;
 
 use evenkeel_core::placement::slots::{self, SLOT_COUNT};
+use prost::Message;
 
 use super::WrittenBytes;
 
@@ -19,6 +20,7 @@ const PREFIX: &[u8] = b"\xff\x00\xc7\x1e\x93\xb5\x68\xd2";
 const OWNER: u8 = 0;
 const CHUNK: u8 = 1;
 const COPY_REQUEST: u8 = 2;
+const COMBINE_REQUEST: u8 = 3;
 /// The size of the prefix, the hash tag and the kind.
 const HEAD_SIZE: usize = PREFIX.len() + 5;
 const VARINT_SIZE_MAX: usize = 10;
@@ -57,6 +59,47 @@ impl CopyRequest<'_> {
         let (to, root) = rest.split_at_checked(usize::from_le_bytes(*to_size))?;
         Some(CopyRequest { from, to, root })
     }
+}
+
+/// Asks a coordinator for the result of a `BITOP`, in the manner of a `CopyRequest`. Its value is the result, or with
+/// `is_staged` the root of a sparse string whose chunks are stored.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct CombineRequest {
+    #[prost(string, tag = "1")]
+    pub(crate) operator: String,
+    #[prost(bytes = "vec", tag = "2")]
+    pub(crate) to: Vec<u8>,
+    #[prost(uint64, tag = "3")]
+    pub(crate) size: u64,
+    #[prost(bool, tag = "4")]
+    pub(crate) is_staged: bool,
+    #[prost(message, repeated, tag = "5")]
+    pub(crate) sources: Vec<CombinedSource>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct CombinedSource {
+    #[prost(bytes = "vec", tag = "1")]
+    pub(crate) key: Vec<u8>,
+    #[prost(uint64, tag = "2")]
+    pub(crate) size: u64,
+}
+
+impl CombineRequest {
+    pub(crate) fn to_key(&self) -> Vec<u8> {
+        [head(0, COMBINE_REQUEST), self.encode_to_vec()].concat()
+    }
+
+    #[inline]
+    pub(crate) fn of_key(key: &[u8]) -> Option<CombineRequest> {
+        let is_request = is_hidden(key) && key.get(HEAD_SIZE - 1) == Some(&COMBINE_REQUEST);
+        is_request.then(|| CombineRequest::decode(&key[HEAD_SIZE..]).ok())?
+    }
+}
+
+/// Returns whether a key stands for work of a coordinator.
+pub(crate) fn is_request(key: &[u8]) -> bool {
+    is_hidden(key) && matches!(key.get(HEAD_SIZE - 1), Some(&(COPY_REQUEST | COMBINE_REQUEST)))
 }
 
 #[inline]

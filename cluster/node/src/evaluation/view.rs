@@ -96,6 +96,8 @@ pub struct Chunking {
     pub(crate) garbage: bool,
     /// The view answers a `hidden_keys::CopyRequest`.
     pub(crate) copies: bool,
+    /// The same for a `CombineRequest`.
+    pub(crate) combines: bool,
     /// The chunks are in the tables of a store in memory. They keep their numbers when they change, and have
     /// no owner.
     pub(crate) tables: bool,

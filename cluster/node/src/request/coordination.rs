@@ -16,9 +16,11 @@ use crate::command::transaction::{Destination, Effects, Environment, Transaction
 use crate::command::{OwnedInvocation, script};
 use crate::context::NodeContext;
 use crate::encoding::refusal::Limit;
+use crate::evaluation::hidden_keys::CombinedSource;
 use crate::pubsub::ChangeFeed;
 use crate::request::pipeline::Caller;
 
+mod combination;
 mod folds;
 mod queue;
 mod read_set;
@@ -71,6 +73,8 @@ pub(crate) trait Reader {
     fn shard_of(&self, key: &[u8]) -> u32;
     /// Runs a read of keys that were read before, in their shard.
     async fn query(&self, shard: u32, command: OwnedInvocation) -> Result<Reply, Failure>;
+    /// Keeps writers away from these keys for a further step of long work.
+    async fn hold(&mut self, sources: &[CombinedSource]) -> Result<(), Failure>;
     /// Reads the keys and values that an evaluation lacked. Returns whether there were any.
     async fn read_missing(&mut self, effects: &Effects) -> Result<bool, Failure>;
 }

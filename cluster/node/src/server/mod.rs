@@ -34,8 +34,9 @@ use crate::transport::{Forwarder, Peers};
 use crate::warm_restart::WarmRestart;
 
 pub use self::durable_state::{GroupState, NodeState};
-#[doc(hidden)]
 pub use self::redis_nodes::{AnnouncedAddress, FailoverError, RedisNode};
+#[doc(hidden)]
+pub use self::transfers::MemoryClaim;
 
 mod admin;
 mod background;

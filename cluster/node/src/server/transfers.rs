@@ -1,5 +1,5 @@
 //! `DUMP` and `RESTORE` of a value that exceeds one request. The client's node reads it in pages, or writes it in
-//! parts to a transfer key, which then takes the place of the value's own key.
+//! parts to a transfer key, which then takes the place of the value's own key. `strings` does that for `SET` and `GET`.
 //!
 //! **Invariant.** A payload is from one version of its value, and a restored value appears whole or not at all.
 
@@ -26,6 +26,10 @@ use crate::request::pipeline::{Kind, Nesting, PipelineOrder, Slots};
 use crate::server::Node;
 use crate::work_memory::NO_MEMORY;
 
+pub use self::strings::MemoryClaim;
+
+mod strings;
+
 /// Maximum size of a payload that is read in pages, in bytes.
 const PAYLOAD_SIZE_MAX: usize = 128 * 1024 * 1024;
 /// The number of elements in the first page. Later ones get about `PAGE_SIZE` bytes.
@@ -34,7 +38,7 @@ const PAGE_SIZE: u64 = 1024 * 1024;
 /// From one page to the next, that number changes by at most this factor.
 const PAGE_FACTOR: u64 = 8;
 
-/// One `DUMP` or `RESTORE` in progress.
+/// One command in progress.
 struct Transfer {
     node: Rc<Node>,
     keyspace: u8,
@@ -42,6 +46,14 @@ struct Transfer {
 }
 
 impl Node {
+    fn has_transfers(&self, keyspace: u8) -> bool {
+        match self.placement.route(keyspace) {
+            Some(Route::MultiMaster(_)) | None => false,
+            Some(Route::Consensus(shards)) if shards.are_ranges() => false,
+            Some(_) => self.context.supports(Feature::LargeValues),
+        }
+    }
+
     /// Starts a `DUMP` or a `RESTORE`. Returns `None` if it takes one request, like any other command.
     pub(super) fn start_transfer(
         self: &Rc<Node>,
@@ -50,11 +62,7 @@ impl Node {
         order: &PipelineOrder,
     ) -> Option<Execution> {
         let route = self.placement.route(keyspace)?;
-        if matches!(route, Route::MultiMaster(_))
-            || matches!(route, Route::Consensus(shards) if shards.are_ranges())
-            || !self.context.supports(Feature::LargeValues)
-            || command.payload().is_some_and(fits_one_request)
-        {
+        if !self.has_transfers(keyspace) || command.payload().is_some_and(fits_one_request) {
             return None;
         }
         let transfer =
@@ -264,5 +272,5 @@ fn is_too_large(reply: &Reply) -> bool {
 }
 
 fn invalid_page() -> Reply {
-    ErrorKind::InvalidPeerReply.reply("an invalid page of a dump")
+    ErrorKind::InvalidPeerReply.reply("an invalid page of a value")
 }

@@ -90,6 +90,24 @@ impl<'v, 'a> StringValue<'v, 'a> {
         }
     }
 
+    /// Returns the stored bytes of a range without copying them, as pieces with their offsets. The other bytes are zeros.
+    pub(crate) fn pieces(&self, range: Range<usize>) -> Result<'a, Vec<(usize, &'v [u8])>> {
+        let range = range.start..range.end.min(self.size());
+        let whole_pieces = match &self.form {
+            _ if range.is_empty() => Vec::new(),
+            Form::Whole(bytes) => vec![(0, *bytes)],
+            Form::Chunked(string) => string.pieces(range.clone())?,
+            Form::Sparse(string) => string.pieces(range.clone())?,
+        };
+
+        let clip = |(offset, bytes): (usize, &'v [u8])| {
+            let start = offset.max(range.start);
+            let end = range.end.min(offset + bytes.len());
+            Some((start, bytes.get(start - offset..end - offset)?))
+        };
+        Ok(whole_pieces.into_iter().filter_map(clip).collect())
+    }
+
     pub(crate) fn all(&self) -> Result<'a, Cow<'v, [u8]>> {
         self.read(0..usize::MAX)
     }
@@ -211,6 +229,19 @@ impl<'v, 'a> Evaluation<'v, 'a> {
             self.put_chunked(key, &value, expires_at_ms)?;
         }
         Ok(())
+    }
+
+    /// Like `put`, for bytes that the command does not own, and a time that has not passed.
+    pub(crate) fn put_copy(
+        &mut self,
+        key: &'a [u8],
+        bytes: &[u8],
+        expires_at_ms: u64,
+    ) -> Result<'a, ()> {
+        match bytes.len() <= VALUE_SIZE_MAX {
+            true => self.put(key, bytes.to_vec(), expires_at_ms),
+            false => self.put_chunked(key, bytes, expires_at_ms),
+        }
     }
 
     pub(crate) fn check_size(&self, size: usize) -> Result<'a, ()> {

@@ -1,8 +1,9 @@
-//! The `transfers` workload: clients change hashes and sparse bitmaps, and copy them with `DUMP` and `RESTORE` or
-//! with `COPY`. It has a Paxos and a primary-replica keyspace, which the operand of a step selects.
+//! The `transfers` workload: clients change hashes and sparse bitmaps, and copy them with `DUMP` and `RESTORE`, with
+//! `COPY` or with `BITOP`. They also set and get a string that exceeds a reply. It has a Paxos and a primary-replica
+//! keyspace, which the operand of a step selects.
 //!
 //! **Invariant.** A hash has all of its fields, with one value. In a bitmap, each bit of the first directory is equal
-//! to one in a distant directory, and there are no others.
+//! to one in a distant directory, and there are no others. The string has equal bytes at both ends.
 
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
@@ -16,12 +17,15 @@ use crate::workloads::named::{NamedClient, PREFIX};
 use crate::workloads::push_session::PushSession;
 
 const KEYSPACES: [(u8, &str); 2] = [(205, "paxos"), (206, "primary-replica")];
-const VERBS: &[&str] =
-    &["write", "write", "write", "restore", "read", "flip", "flip", "copy", "count"];
+const VERBS: &[&str] = &[
+    "write", "write", "write", "restore", "read", "flip", "flip", "copy", "count", "combine",
+    "string", "mark", "mark",
+];
 const FIELD_COUNT: usize = 12;
 /// The offset of the distant bits, and the distance between the changed ones.
 const DISTANT_BIT: u64 = 1 << 30;
 const BIT_STEP: u64 = 40_000;
+const STRING_SIZE: usize = 15 * 1024 * 1024 + 1;
 
 pub(crate) struct Client {
     checked_count: u64,
@@ -64,6 +68,7 @@ impl NamedClient for Client {
         let [other_hash, other_bitmap] =
             ["hash", "bitmap"].map(|name| format!("{PREFIX}{name}{}", 1 - operand / 2 % 2));
         let reply = match verb {
+            "string" | "mark" => use_string(session, verb, operand).await?,
             "write" => {
                 let fields = (0..FIELD_COUNT).map(|field| format!(" {field} {operand}"));
                 session.ask(&format!("HSET {hash}{}", String::from_iter(fields)), 1).await?
@@ -86,6 +91,12 @@ impl NamedClient for Client {
                 session.ask(&format!("BITFIELD {bitmap} {}", flips.join(" ")), 1).await?
             }
             "copy" => session.ask(&format!("COPY {bitmap} {other_bitmap} REPLACE"), 1).await?,
+            "combine" => {
+                let operator = ["OR", "XOR", "AND"][operand as usize / 4 % 3];
+                session
+                    .ask(&format!("BITOP {operator} {other_bitmap} {bitmap} {other_bitmap}"), 1)
+                    .await?
+            }
             _ => {
                 let counts = [format!("0 {}", DISTANT_BIT - 1), format!("{DISTANT_BIT} -1")];
                 let [near, distant] = counts.map(|range| format!("BITCOUNT {bitmap} {range} BIT"));
@@ -115,4 +126,24 @@ impl NamedClient for Client {
     fn checked_count(&self) -> u64 {
         self.checked_count
     }
+}
+
+/// Returns the first and the last byte of the string if it reads that, or the old ones if it changes them.
+async fn use_string(session: &mut PushSession, verb: &str, operand: u64) -> Option<Reply> {
+    let key = format!("{PREFIX}bitmap-string");
+    let mark = (operand / 8) as u8;
+    let last = STRING_SIZE - 1;
+    let reply = if verb == "mark" {
+        session.ask(&format!("BITFIELD {key} SET u8 #{last} {mark} SET u8 0 {mark}"), 1).await?
+    } else if (operand / 2).is_multiple_of(4) {
+        let mut value = vec![0; STRING_SIZE];
+        value[0] = mark;
+        value[last] = mark;
+        session.ask_large(&[b"SET", key.as_bytes(), &value]).await?
+    } else {
+        session.ask_large(&[b"GET", key.as_bytes()]).await?
+    };
+
+    let Reply::Bulk(value) = reply else { return Some(reply) };
+    Some(Reply::Array([0, last].map(|at| Reply::Integer(value[at].into())).into()))
 }

@@ -126,6 +126,9 @@ fn bitmap(client: &mut Client) -> Result<(), Failure> {
     }
     client.ask(&format!("BITOP NOT {key}:not {key}"))?;
     client.ask(&format!("DUMP {key}:not"))?;
+    if let Reply::Bulk(value) = client.ask(&format!("GET {key}:not"))? {
+        client.call(&[b"SET", key.as_bytes(), &value])?;
+    }
     client.ask(&format!("DEL {key} {key}:not")).map(drop)
 }
 

@@ -108,10 +108,9 @@ cluster:
   # Admit every new node that asks, without `evenkeel cluster join`. Use it with `tls.peer: require`,
   # so that only nodes with a certificate can ask.
   auto_join: false
-  # A request fails after this time without a quorum. Keep it below the clients' own timeout: common
-  # clients resend a command after 2 s, which can apply a write twice, so the node's error must
-  # arrive first. With a quorum, a request waits up to 30 s more while its client stays connected;
-  # see docs/reference/errors.md#timeouts.
+  # A request fails after this time without a quorum. With a quorum, it waits up to 30 s more while
+  # its client stays connected; see docs/reference/errors.md#timeouts, and docs/applications.md for
+  # the clients' timeout.
   request_timeout_ms: 1800
   # A silent leader is replaced after one to two times this time, 250 to 5000. The detection of failed
   # primaries and members is lengthened by the same factor. Use 1000 for nodes in several regions,
@@ -198,7 +197,7 @@ limits:
   # Maximum number of arguments in a command, including its name. Can only be lowered.
   argument_count_max: 1048576
   # Maximum size of one argument. Can only be lowered. Some keyspaces limit values further.
-  # Keys are limited to 4 KiB.
+  # Keys are limited to 4 KiB. Unless it is lowered, SET and RESTORE take a larger value.
   bulk_max: 8 MiB
   # Maximum size of one command. Can only be lowered.
   query_max: 12 MiB

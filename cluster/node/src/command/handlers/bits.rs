@@ -1,9 +1,11 @@
 //! Commands on the bits of string values. Bit 0 is the most significant bit of the first byte.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 use evenkeel_core::placement::catalog::VERSION_BITS;
+use evenkeel_engine::ValueType;
 use evenkeel_wire::arguments::List;
 use evenkeel_wire::command::CommandError;
 use evenkeel_wire::reply::Reply;
@@ -12,28 +14,32 @@ use evenkeel_wire::table::permissions::{READ, UPDATE, WRITE};
 use self::field::{Field, Operation, parse_offset};
 use super::arguments::{argument, integer, keyword};
 use super::{ADDS, Docs, FAST, READS, basic_row, spec};
-use crate::command::properties::PROCESSES_STRINGS;
+use crate::command::properties::{COMBINES, PROCESSES_STRINGS};
 use crate::command::registry::{DataCommand, Handler};
+use crate::diagnostics::buggify::batch_limit;
 use crate::evaluation::events::Event;
-use crate::evaluation::{EvalError, EvalResult, Evaluation, announce, rejected};
+use crate::evaluation::hidden_keys::{CombineRequest, CombinedSource};
+use crate::evaluation::{EvalError, EvalResult, Evaluation, STRING_SIZE_MAX, announce, rejected};
+use crate::types::bitmap::Operator;
 use crate::types::collection::each;
-use crate::types::collection::sparse_string::count_ones;
+use crate::types::collection::sparse_string::{DIRECTORY_SPAN, count_ones};
+use crate::types::string::StringValue;
 
 mod field;
 
 /// `BITPOS` searches this many bits first, and then ever larger parts.
 const SEARCHED_BITS_MIN: usize = 8 * 4096;
-/// Maximum size of all sources of `BITOP`, in bytes.
+/// A coordinator reads the sources of `BITOP` as they are up to this total size, and otherwise combined pages of them.
+const DIRECT_SIZE_MAX: usize = 128 * 1024;
+/// Maximum size of all sources that one evaluation may have to read from disk, in bytes.
 const COMBINED_SIZE_MAX: usize = 128 * 1024 * 1024;
-/// It copies this many bytes of a source at a time. That is what one directory of a sparse string covers.
-const COMBINED_PART_SIZE: usize = 2 * 1024 * 1024;
 
 #[rustfmt::skip] // One row per line.
 pub(super) const COMMANDS: &[DataCommand] = &[
     row("bitcount", -2, READS, ("2.6.0", "Counts the set bits of a value."), bit_count),
     row("bitfield", -2, ADDS, ("3.2.0", "Reads and changes integers of any width in a value."), bit_field).needing(&[UPDATE]).extending_to(bit_field_extent).notifying(&[Event::String("setbit")]),
     row("bitfield_ro", -2, READS | FAST, ("6.0.0", "Reads integers of any width in a value."), bit_field_ro),
-    row("bitop", -4, ADDS, ("2.6.0", "Combines values bit by bit."), bit_op).keys(2, -1).needing(&[WRITE, READ]).extending_to(|_| 0),
+    row("bitop", -4, ADDS, ("2.6.0", "Combines values bit by bit."), bit_op).keys(2, -1).needing(&[WRITE, READ]).extending_to(|_| 0).with(COMBINES),
     row("bitpos", -3, READS, ("2.8.7", "Finds the first set or clear bit of a value."), bit_pos),
     row("getbit", 3, READS | FAST, ("2.2.0", "Returns one bit of a value."), get_bit),
     row("setbit", 4, ADDS, ("2.2.0", "Sets or clears one bit, and returns its old state."), set_bit).needing(&[UPDATE]).extending_to(set_bit_extent).notifying(&[Event::String("setbit")]),
@@ -191,12 +197,21 @@ fn split_at_words(value: &[u8], bits: Range<usize>) -> (Range<usize>, &[[u8; 8]]
 }
 
 fn bit_op<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalResult<'a> {
-    let (operator, target) =
-        (keyword(arguments, 0, &["and", "or", "xor", "not"])?, argument(arguments, 1)?);
-    if operator == "not" && arguments.count() != 3 {
+    let operator = Operator::named(argument(arguments, 0)?).ok_or(CommandError::Syntax)?;
+    let target = argument(arguments, 1)?;
+    let keys = arguments.skip(2);
+    if operator == Operator::Not && keys.count() != 1 {
         return Err(rejected("ERR BITOP NOT must be called with a single source key."));
     }
-    let result = combine(evaluation, operator, arguments.skip(2))?;
+
+    if evaluation.view.chunking().combines
+        && let Some(request) = combine_request(evaluation, operator, target, keys)?
+        && evaluation.adopt_combination(target, &request)?
+    {
+        return Ok(Reply::Integer(request.size as i64));
+    }
+
+    let result = combine(evaluation, operator, keys)?;
     let size = result.len();
     if size != 0 {
         evaluation.put(target, result, evaluation.default_expiry(target))?;
@@ -206,48 +221,56 @@ fn bit_op<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalR
     Ok(Reply::Integer(size as i64))
 }
 
+/// Returns `None` if the sources are small.
+fn combine_request<'a>(
+    evaluation: &mut Evaluation<'_, 'a>,
+    operator: Operator,
+    target: &[u8],
+    keys: List<'a>,
+) -> Result<Option<CombineRequest>, EvalError<'a>> {
+    let sizes = BTreeMap::from_iter(each(keys.iter(), |key| {
+        let found = evaluation.lookup_as(key, ValueType::STRING)?;
+        Ok((key, found.map_or(Ok(0), |found| evaluation.string_size(key, &found))?))
+    })?);
+    if sizes.values().sum::<usize>() <= batch_limit(DIRECT_SIZE_MAX, "direct-combination") {
+        return Ok(None);
+    }
+
+    let size = sizes.values().copied().max().unwrap_or(0);
+    let source = |key: &[u8]| CombinedSource { key: key.to_vec(), size: sizes[key] as u64 };
+    Ok(Some(CombineRequest {
+        operator: operator.name().to_owned(),
+        to: target.to_vec(),
+        size: size as u64,
+        is_staged: STRING_SIZE_MAX < size && !evaluation.view.chunking().tables,
+        sources: operator.distinct_sources(keys.iter()).into_iter().map(source).collect(),
+    }))
+}
+
 /// Applies an operator of `BITOP` to the values of at least one key.
 pub(super) fn combine<'a>(
     evaluation: &mut Evaluation<'_, 'a>,
-    operator: &str,
+    operator: Operator,
     keys: List<'a>,
 ) -> Result<Vec<u8>, EvalError<'a>> {
-    let strings = each(keys.iter(), |key| evaluation.open_string(key))?;
-    if COMBINED_SIZE_MAX < strings.iter().map(|string| string.size()).sum() {
+    let size_of = |key| evaluation.open_string(key).map(|string| string.size());
+    let size = each(keys.iter(), size_of)?.into_iter().max().unwrap_or(0);
+    let strings = each(operator.distinct_sources(keys.iter()), |key| evaluation.open_string(key))?;
+    let total_size: usize = strings.iter().map(StringValue::size).sum();
+    if !evaluation.view.chunking().tables && COMBINED_SIZE_MAX < total_size.max(size) {
         return Err(rejected(format!(
             "ERR the source values are more than {COMBINED_SIZE_MAX} bytes: combine fewer keys at once"
         )));
     }
 
     // The result becomes chunks, which are copied into the store and for the other replicas.
-    let size = strings.iter().map(|string| string.size()).max().unwrap_or(0);
     announce(3 * size)?;
 
-    let mut result = vec![if operator == "and" { u8::MAX } else { 0 }; size];
-    each(result.chunks_mut(COMBINED_PART_SIZE).enumerate(), |(index, part)| {
-        let start = index * COMBINED_PART_SIZE;
-        each(&strings, |string| {
-            let source = string.read(start..start + part.len())?;
-            combine_part(operator, part, &source);
-            Ok(())
-        })
+    let mut result = operator.begin(size);
+    each(result.chunks_mut(DIRECTORY_SPAN).enumerate(), |(index, part)| {
+        operator.add_strings(part, index * DIRECTORY_SPAN, &strings)
     })?;
     Ok(result)
-}
-
-/// A source that is shorter than the result counts as followed by zeros.
-fn combine_part(operator: &str, result: &mut [u8], source: &[u8]) {
-    let (covered, rest) = result.split_at_mut(source.len());
-    let pairs = covered.iter_mut().zip(source);
-    match operator {
-        "and" => pairs.for_each(|(byte, other)| *byte &= other),
-        "or" => pairs.for_each(|(byte, other)| *byte |= other),
-        "xor" => pairs.for_each(|(byte, other)| *byte ^= other),
-        _ => pairs.for_each(|(byte, other)| *byte = !other),
-    }
-    if operator == "and" {
-        rest.fill(0);
-    }
 }
 
 impl Span {

@@ -12,6 +12,7 @@ use crate::command::Invocation;
 use crate::command::properties::{PROCESSES_STRINGS, RETURNS_STRINGS};
 use crate::command::registry::{Action, DataCommand};
 use crate::evaluation::{EvalResult, Evaluation, REPLY_SIZE_MAX, rejected};
+use crate::types::bitmap::Operator;
 
 const UNION: &str = "union";
 const OPERATORS: [&str; 4] = [UNION, "and", "or", "xor"];
@@ -48,7 +49,11 @@ impl Invocation<'_> {
 fn fold<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalResult<'a> {
     let value = match keyword(arguments, 0, &OPERATORS)? {
         UNION => hyperloglog::encoded_union(evaluation, arguments.skip(1))?,
-        operator => bits::combine(evaluation, operator, arguments.skip(1))?,
+        name => {
+            let operator =
+                Operator::named(name.as_bytes()).expect("the others are those of `BITOP`");
+            bits::combine(evaluation, operator, arguments.skip(1))?
+        }
     };
     if REPLY_SIZE_MAX < value.len() {
         return Err(rejected(format!(

@@ -29,6 +29,7 @@ mod sets;
 pub(super) mod sort;
 mod sorted_sets;
 pub(super) mod streams;
+pub(crate) mod string_pages;
 mod strings;
 pub(crate) mod transfer;
 

@@ -16,6 +16,8 @@ use evenkeel_wire::table::permissions::{TAKE, UPDATE};
 use super::arguments::{argument, at_least, integer, pairs_from};
 use super::collections::count_reply;
 use super::keys::set_expiry;
+use super::string_pages::stamp_of;
+use super::transfer::take_value;
 use super::{ADDS, Docs, FAST, READS, REMOVES, basic_row, number, spec};
 use crate::command::properties::{
     CHANGES_TTL, COMPARES, CONDITIONAL, MULTI_MASTER, ONLY_READS, OVERWRITES, PLAIN_GET, PLAIN_SET,
@@ -23,9 +25,11 @@ use crate::command::properties::{
 };
 use crate::command::registry::{DataCommand, Handler};
 use crate::command::scatter::Merge;
+use crate::encoding::refusal::UnreadString;
 use crate::evaluation::events::Event;
 use crate::evaluation::{
-    EvalError, EvalResult, Evaluation, WrittenBytes, rejected, reply_too_large,
+    EvalError, EvalResult, Evaluation, REPLY_SIZE_MAX, VALUE_FRAMING_SIZE, WrittenBytes, rejected,
+    reply_too_large,
 };
 use crate::types::string::StringValue;
 
@@ -55,6 +59,13 @@ pub(super) const COMMANDS: &[DataCommand] = &[
     row("strlen", 2, READS | FAST, ("2.2.0", "Returns the length of a value in bytes."), str_len).with(TIMED_IN_BATCHES),
     row("substr", 4, READS, ("1.0.0", "Returns a byte range of a value."), get_range).checked_by(|arguments| offsets(arguments).map(|_| 0)).with(RETURNS_STRINGS),
 ];
+
+/// What `SET` writes.
+#[derive(Clone, Copy)]
+pub(super) enum NewValue<'a> {
+    Bytes(&'a [u8]),
+    OfTransferKey(&'a [u8]),
+}
 
 const fn row(
     name: &'static str,
@@ -103,7 +114,13 @@ fn check_get_ex(arguments: List<'_>) -> Result<Properties, CommandError> {
 }
 
 fn get<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalResult<'a> {
-    bulk_or_null(&evaluation.open_string(argument(arguments, 0)?)?)
+    let key = argument(arguments, 0)?;
+    let string = evaluation.open_string(key)?;
+    if REPLY_SIZE_MAX < string.size() + VALUE_FRAMING_SIZE {
+        let stamp = stamp_of(evaluation, key, &string).unwrap_or(0);
+        return Err(rejected(UnreadString { size: string.size(), stamp }.to_string()));
+    }
+    bulk_or_null(&string)
 }
 
 fn set_with_options<'a>(
@@ -111,13 +128,24 @@ fn set_with_options<'a>(
     arguments: List<'a>,
 ) -> EvalResult<'a> {
     let (options, expected) = options::set_options("set", arguments.skip(2))?;
+    let value = NewValue::Bytes(argument(arguments, 1)?);
+    set_if_equal(evaluation, (argument(arguments, 0)?, value), options, expected)
+}
+
+#[inline]
+pub(super) fn set_if_equal<'a>(
+    evaluation: &mut Evaluation<'_, 'a>,
+    (key, value): (&'a [u8], NewValue<'a>),
+    options: SetOptions,
+    expected: Option<&[u8]>,
+) -> EvalResult<'a> {
     if let Some(expected) = expected {
-        let old = evaluation.open_string(argument(arguments, 0)?)?;
+        let old = evaluation.open_string(key)?;
         if !is_equal(&old, expected)? {
             return if options.get { bulk_or_null(&old) } else { Ok(Reply::Null) };
         }
     }
-    set(evaluation, arguments, 1, options)
+    set_value(evaluation, (key, value), options)
 }
 
 fn set<'a>(
@@ -126,7 +154,15 @@ fn set<'a>(
     value_index: usize,
     options: SetOptions,
 ) -> EvalResult<'a> {
-    let (key, value) = (argument(arguments, 0)?, argument(arguments, value_index)?);
+    let value = NewValue::Bytes(argument(arguments, value_index)?);
+    set_value(evaluation, (argument(arguments, 0)?, value), options)
+}
+
+fn set_value<'a>(
+    evaluation: &mut Evaluation<'_, 'a>,
+    (key, value): (&'a [u8], NewValue<'a>),
+    options: SetOptions,
+) -> EvalResult<'a> {
     // Read the key only if an option needs it, so that a plain `SET` has an empty read set.
     let (present, old) = if options.get {
         let old = evaluation.open_string(key)?;
@@ -151,7 +187,7 @@ fn set<'a>(
 /// `present` is the expiry time of the key, if it exists. Only `Expiry::Keep` needs it.
 fn put<'a>(
     evaluation: &mut Evaluation<'_, 'a>,
-    (key, value): (&'a [u8], &'a [u8]),
+    (key, value): (&'a [u8], NewValue<'a>),
     expiry: Expiry,
     present: Option<u64>,
 ) -> Result<(), EvalError<'a>> {
@@ -164,7 +200,10 @@ fn put<'a>(
     if expires_at_ms != 0 && expiry != Expiry::Keep {
         evaluation.events.put = &[Event::String("set"), Event::Generic("expire")];
     }
-    evaluation.put(key, value, expires_at_ms)
+    match value {
+        NewValue::Bytes(bytes) => evaluation.put(key, bytes, expires_at_ms),
+        NewValue::OfTransferKey(from) => take_value(evaluation, [from, key], expires_at_ms),
+    }
 }
 
 fn del_if_equal<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalResult<'a> {
@@ -310,7 +349,9 @@ fn m_set_ex<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> Eva
         Some(SetCondition::Present) => present.iter().all(Option::is_some),
     };
     if is_allowed {
-        pairs().zip(present).try_for_each(|(pair, old)| put(evaluation, pair, expiry, old))?;
+        for ((key, value), old) in pairs().zip(present) {
+            put(evaluation, (key, NewValue::Bytes(value)), expiry, old)?;
+        }
     }
     Ok(Reply::Integer(is_allowed.into()))
 }

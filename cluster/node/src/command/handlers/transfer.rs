@@ -163,27 +163,37 @@ fn restore_from<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) ->
     let (transfer, key, stage) =
         (argument(arguments, 0)?, argument(arguments, 1)?, argument(arguments, 3)?);
     let expires_at_ms = dump::check_target(evaluation, arguments.skip(1))?;
-    if stage == CHECK_ONLY {
-        return Ok(Reply::OK);
-    }
-    let found = evaluation.lookup(transfer);
-    evaluation.events.delete = &[];
-    match found {
-        None if stage == WITH_VALUE => return Err(lost()),
-        Some(found) if expires_at_ms == 0 || evaluation.now_ms < expires_at_ms => {
-            copy_value(evaluation, [transfer, key], &LiveKey { expires_at_ms, ..found }, true)?;
-        }
-        _ if evaluation.lookup(key).is_some() => {
-            evaluation
-                .writes
-                .push(Update { events: &[Event::Generic("del")], ..Update::delete(key) });
-        }
-        _ => (),
-    }
-    if stage == WITH_VALUE {
-        evaluation.delete(transfer);
+    match stage {
+        CHECK_ONLY => (),
+        WITH_VALUE => take_value(evaluation, [transfer, key], expires_at_ms)?,
+        _ => delete_expired(evaluation, key),
     }
     Ok(Reply::OK)
+}
+
+/// Moves the value of a transfer key to `key`, and gives it an expiry time.
+#[cold]
+pub(super) fn take_value<'a>(
+    evaluation: &mut Evaluation<'_, 'a>,
+    [transfer, key]: [&'a [u8]; 2],
+    expires_at_ms: u64,
+) -> std::result::Result<(), EvalError<'a>> {
+    let found = evaluation.lookup(transfer).ok_or_else(lost)?;
+    evaluation.events.delete = &[];
+    if expires_at_ms == 0 || evaluation.now_ms < expires_at_ms {
+        copy_value(evaluation, [transfer, key], &LiveKey { expires_at_ms, ..found }, true)?;
+    } else {
+        delete_expired(evaluation, key);
+    }
+    evaluation.delete(transfer);
+    Ok(())
+}
+
+/// Deletes a key whose new value has expired already.
+fn delete_expired<'a>(evaluation: &mut Evaluation<'_, 'a>, key: &'a [u8]) {
+    if evaluation.lookup(key).is_some() {
+        evaluation.writes.push(Update { events: &[Event::Generic("del")], ..Update::delete(key) });
+    }
 }
 
 pub(super) fn lost() -> EvalError<'static> {

@@ -15,7 +15,7 @@ use super::limits::Usage;
 use super::prediction::Prediction;
 use super::{Environment, lacks_values};
 use crate::command::Invocation;
-use crate::evaluation::hidden_keys::{self, CopyRequest, is_hidden};
+use crate::evaluation::hidden_keys::{self, CombineRequest, CopyRequest, is_hidden};
 use crate::evaluation::{Chunking, Seen, Update, View, Write, WrittenBytes, value_size};
 use crate::long_work;
 use crate::types::collection::{READ_AHEAD_ROUND_MIN, READ_AHEAD_TOTAL_MAX};
@@ -211,7 +211,7 @@ impl<'a> Buffer<'a> {
         if !long_work::allows(0) {
             return Err(Reply::error(long_work::STOPPED));
         }
-        self.usage.add_elements(done.processed)?;
+        self.usage.add_elements_of(command, done.processed)?;
         if !done.writes.is_empty() {
             self.effects.may_add = self.usage.add_growth(command, &done);
         }
@@ -353,6 +353,21 @@ impl<'a> Buffer<'a> {
     }
 }
 
+impl Buffer<'_> {
+    /// A coordinator can copy or combine only what is stored.
+    #[cold]
+    fn has_changed_source_of(&self, request: &[u8]) -> bool {
+        if let Some(CopyRequest { from, root, .. }) = CopyRequest::decode(request) {
+            return !matches!(self.environment.view.get(from), Seen::Present { value, .. } if value == root);
+        }
+        let is_written = |key: &[u8]| {
+            self.effects.keys.get(key).is_some_and(|own| own.is_deleted || own.put.is_some())
+        };
+        let sources = CombineRequest::of_key(request).map_or(Vec::new(), |it| it.sources);
+        sources.iter().any(|source| is_written(&source.key))
+    }
+}
+
 impl View for Buffer<'_> {
     fn get(&self, key: &[u8]) -> Seen<'_> {
         self.get_typed(key).0
@@ -370,10 +385,7 @@ impl View for Buffer<'_> {
                 (Seen::Present { version: 1, expires_at_ms: *expires_at_ms, value }, *value_type)
             }
             _ if self.effects.is_flushed => (Seen::Absent, ValueType::STRING),
-            // Only a stored root can be copied in steps.
-            None if let Some(CopyRequest { from, root, .. }) = CopyRequest::decode(key)
-                && !matches!(self.environment.view.get(from), Seen::Present { value, .. } if value == root) =>
-            {
+            None if hidden_keys::is_request(key) && self.has_changed_source_of(key) => {
                 (Seen::Absent, ValueType::STRING)
             }
             _ => self.environment.view.get_in_slot(slot, key),

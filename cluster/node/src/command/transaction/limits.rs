@@ -3,6 +3,7 @@
 
 use evenkeel_engine::limits::RECORD_PAYLOAD_SIZE_MAX;
 use evenkeel_wire::reply::Reply;
+use evenkeel_wire::table::FLAG_FAST;
 
 use super::Destination;
 use crate::command::Invocation;
@@ -15,9 +16,14 @@ use crate::evaluation::{
 use crate::types::collection::Kind;
 
 const MIB: usize = 1024 * 1024;
-const PRODUCED_SIZE_MAX: usize = 64 * RECORD_PAYLOAD_SIZE_MAX;
+const HELD_SIZE_MAX: usize = 64 * RECORD_PAYLOAD_SIZE_MAX;
 const ELEMENTS_SIZE_MAX: usize = 96 * MIB;
-const STRINGS_SIZE_MAX: usize = 256 * MIB;
+/// A command such as `HSET` passes about this much of a tree without decoding it. The number of commands bounds that.
+const SEARCHED_SIZE: usize = 32 * 1024;
+/// Copying or counting this many bytes takes about as long as a script may run.
+const COPIED_SIZE_MAX: usize = 4096 * MIB;
+/// The same for strings and for written values, where no watchdog tells the peers that the node is busy.
+const UNWATCHED_SIZES_MAX: [usize; 2] = [256 * MIB, HELD_SIZE_MAX];
 /// In memory, the new values may have this size even if the keyspace's budget is smaller.
 const HELD_SIZE_MIN: usize = 64 * MIB;
 
@@ -29,6 +35,8 @@ const JOB_RECORD_SIZE: isize = 2048;
 pub(super) struct Usage {
     /// The transaction has a script, so its time is limited.
     pub(super) is_timed: bool,
+    /// See `Chunking::allows_long_work`.
+    pub(super) allows_long_work: bool,
     pub(super) write_count: usize,
     /// The strings that commands such as `BITCOUNT` have processed whole.
     pub(super) strings: usize,
@@ -78,6 +86,15 @@ impl Usage {
         0 < self.growth
     }
 
+    pub(super) fn add_elements_of(
+        &mut self,
+        command: &Invocation<'_>,
+        size: usize,
+    ) -> Result<(), Reply> {
+        let is_fast = self.allows_long_work && command.row.spec().has(FLAG_FAST);
+        self.add_elements(size.saturating_sub(if is_fast { SEARCHED_SIZE } else { 0 }))
+    }
+
     /// The command that crosses the limit still succeeds.
     pub(super) fn add_elements(&mut self, size: usize) -> Result<(), Reply> {
         let before = self.elements;
@@ -95,7 +112,9 @@ impl Usage {
 
     /// Checks the work of a transaction that has no script, and so no time limit.
     pub(super) fn check_work(&self, destination: Destination) -> Result<(), Reply> {
-        check(self.strings, STRINGS_SIZE_MAX, |size, max| {
+        let [strings_max, produced_max] =
+            if self.allows_long_work { [COPIED_SIZE_MAX; 2] } else { UNWATCHED_SIZES_MAX };
+        check(self.strings, strings_max, |size, max| {
             format!("would process {size} bytes of values, but the limit is {max}")
         })?;
         match destination {
@@ -103,7 +122,7 @@ impl Usage {
             Destination::Log if RECORD_PAYLOAD_SIZE_MAX < self.held => {
                 Err(write_too_large(self.held))
             }
-            _ => check(self.produced, PRODUCED_SIZE_MAX, |size, max| {
+            _ => check(self.produced, produced_max, |size, max| {
                 format!(
                     "produces at least {size} bytes including overwritten values, but the limit \
                      is {max}"
@@ -115,7 +134,7 @@ impl Usage {
     pub(super) fn check_memory(&self, destination: Destination) -> Result<(), Reply> {
         let max = match destination {
             Destination::Memory { budget } => HELD_SIZE_MIN.max(budget as usize),
-            _ => PRODUCED_SIZE_MAX,
+            _ => HELD_SIZE_MAX,
         };
         check(self.held + self.held_chunks, max, |_, max| {
             format!("writes more than {max} bytes of values")

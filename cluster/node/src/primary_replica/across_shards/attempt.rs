@@ -25,7 +25,9 @@ use super::step::{Action, Decider, PIECE_SIZE, ParticipantStep, Query, Read, Val
 use crate::command::OwnedInvocation;
 use crate::command::transaction::Effects;
 use crate::context::{Deadline, Feature};
-use crate::evaluation::hidden_keys::{decode_table_chunk, is_hidden, table_chunk};
+use crate::evaluation::hidden_keys::{
+    CombineRequest, CombinedSource, decode_table_chunk, is_hidden, is_request, table_chunk,
+};
 use crate::evaluation::{Seen, View};
 use crate::primary_replica::call::RETRY_PAUSE;
 use crate::primary_replica::forward::{Forwarded, PrimaryRoute, RequestKind};
@@ -372,6 +374,12 @@ impl Reader for LockingAttempt<'_, '_> {
         self.call(self.routes[&(shard as u16)], Action::Query(query)).await
     }
 
+    /// The locks last as long as the attempt, which gets a new deadline for each step.
+    async fn hold(&mut self, _: &[CombinedSource]) -> Result<(), Failure> {
+        self.progress.deadline = self.coordinator.host.context.timeouts().start();
+        Ok(())
+    }
+
     async fn read_missing(&mut self, effects: &Effects) -> Result<bool, Failure> {
         let unknown = Vec::from_iter(
             effects
@@ -380,12 +388,23 @@ impl Reader for LockingAttempt<'_, '_> {
                 .filter(|key| !self.read_set.contains(key) && !is_hidden(key))
                 .cloned(),
         );
-        if unknown.is_empty() && effects.missing.is_empty() {
-            return Ok(false);
+
+        // Only an evaluation that lacks nothing else knows which combinations it needs.
+        if unknown.is_empty() && effects.missing.iter().all(|key| is_request(key)) {
+            let coordinator = self.coordinator;
+            for key in &effects.missing {
+                let request = CombineRequest::of_key(key).expect("tables are not copied in steps");
+                let memory = coordinator.host.context.work_memory();
+                let value = Box::pin(request.read_all(self, memory)).await?;
+                self.read_set.add_value(key.clone(), Some(value));
+            }
+            return Ok(!effects.missing.is_empty());
         }
+
         self.progress.keys.extend(unknown.iter().cloned());
         let mut reads = self.by_node(unknown).await?;
-        for key in effects.missing.union(&self.neighbours_of(&effects.missing)) {
+        let neighbours = self.neighbours_of(&effects.missing);
+        for key in effects.missing.union(&neighbours).filter(|key| !is_request(key)) {
             let node = match decode_table_chunk(key) {
                 Some((id, _)) => self.tables.get(&id).copied(),
                 None => (!is_hidden(key)).then(|| self.place_of(key).1),

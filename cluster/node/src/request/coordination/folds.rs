@@ -14,6 +14,7 @@ use futures_util::future::join_all;
 use super::{Conditional, Failure, ReadSet, Reader};
 use crate::api::ItemCondition;
 use crate::command::codec::fold_query;
+use crate::command::properties::COMBINES;
 use crate::command::transaction::Transaction;
 use crate::command::{OwnedInvocation, Statement};
 use crate::context::{Feature, NodeContext};
@@ -47,7 +48,9 @@ impl Conditional {
         else {
             return Ok(None);
         };
-        let folding = owned.borrowed().folding().filter(|_| context.supports(Feature::Folds));
+        let has_pages = owned.borrowed().has(COMBINES) && context.supports(Feature::StringPages);
+        let folding =
+            owned.borrowed().folding().filter(|_| context.supports(Feature::Folds) && !has_pages);
         let Some(folding) = folding else { return Ok(None) };
         let (head, sources) = owned.arguments().split_at(folding.first_source);
         // The command reads its destination itself.

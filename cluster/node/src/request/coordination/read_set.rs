@@ -48,6 +48,7 @@ impl ReadSet {
                 indexes: context.supports(Feature::NodeIndexes),
                 garbage: context.supports(Feature::GarbageCollection),
                 copies: context.supports(Feature::CopiesInSteps),
+                combines: context.supports(Feature::StringPages),
                 ..Chunking::default()
             },
             ..ReadSet::default()
@@ -62,6 +63,7 @@ impl ReadSet {
             sparse_strings: context.supports(Feature::LargeValues),
             compact: context.supports(Feature::CompactCollections),
             indexes: context.supports(Feature::NodeIndexes),
+            combines: context.supports(Feature::StringPages),
             tables: true,
             shard_count,
             ..Chunking::default()

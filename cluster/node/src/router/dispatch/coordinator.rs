@@ -29,7 +29,7 @@ use evenkeel_wire::reply::Reply;
 use self::attempt::{Changes, OptimisticAttempt};
 use super::Router;
 use crate::api::TransactionStatus;
-use crate::command::properties::COPIES;
+use crate::command::properties::{COMBINES, COPIES};
 use crate::command::scatter::CROSS_SLOT;
 use crate::command::transaction::{Destination, Transaction};
 use crate::command::{Invocation, Statement};
@@ -69,10 +69,13 @@ impl Router {
     /// Returns whether a command needs a coordinator even within one shard, in case its value is large.
     pub(super) fn may_copy_in_steps(&self, command: &Invocation<'_>) -> bool {
         let slot = |index: usize| command.keys().nth(index).map(slots::slot);
-        command.has(COPIES)
-            && slot(0) != slot(1)
-            && self.context.supports(Feature::CopiesInSteps)
-            && self.coordinates()
+        let copies = || {
+            command.has(COPIES)
+                && slot(0) != slot(1)
+                && self.context.supports(Feature::CopiesInSteps)
+        };
+        let combines = || command.has(COMBINES) && self.context.supports(Feature::StringPages);
+        command.has(COPIES | COMBINES) && (copies() || combines()) && self.coordinates()
     }
 
     /// Returns whether commands of one shard need a coordinator, because their writes may not fit into one

@@ -108,7 +108,7 @@ fn values_that_a_transaction_replaces_are_not_written() {
         common::run(&node, &["SET", "k", &"x".repeat(900_001)]).await;
         let copies = transaction(&node, vec!["COPY k {k}2 REPLACE".to_owned(); 3]).await;
         assert_eq!(copies, Reply::Array(vec![Reply::Integer(1); 3]));
-        let oversized = transaction(&node, vec!["COPY k {k}2 REPLACE".to_owned(); 100]).await;
+        let oversized = transaction(&node, vec!["COPY k {k}2 REPLACE".to_owned(); 5000]).await;
         assert!(
             matches!(&oversized, Reply::Error(text) if text.contains("including overwritten values")),
             "{oversized:?}"

@@ -443,6 +443,7 @@ impl<'v, 'a> Chunks<'v, 'a> {
     pub(super) fn replace(&mut self, number: u64, bytes: Vec<u8>) -> Result<u64> {
         self.delete(number);
         if self.chunking.tables {
+            self.next_number += 1; // As in a log, the root then tells that the bytes have changed.
             Ok(self.rewrite(self.writes.len() - 1, bytes))
         } else {
             self.write(bytes)

@@ -1,4 +1,4 @@
-//! `COPY` and `RENAME` of a value with chunks.
+//! `COPY` and `RENAME` of a value with chunks, and the result of a `BITOP` that a coordinator has computed.
 
 use evenkeel_core::placement::slots;
 use evenkeel_core::probes::Probe;
@@ -8,8 +8,8 @@ use super::elements::ELEMENT_OVERHEAD;
 use super::sparse_string::SparseString;
 use super::{Collection, Kind, Result, damaged, each, id_of, large_string};
 use crate::diagnostics::buggify::batch_limit;
-use crate::evaluation::hidden_keys::{self, CopyRequest};
-use crate::evaluation::{EvalError, Evaluation, LiveKey, Seen, Update};
+use crate::evaluation::hidden_keys::{self, CombineRequest, CopyRequest};
+use crate::evaluation::{EvalError, Evaluation, LiveKey, Seen, Update, announce};
 
 /// A coordinator copies a collection in steps if it may have more bytes than this.
 const DIRECT_SIZE_MAX: usize = 1024 * 1024;
@@ -87,6 +87,38 @@ impl<'v, 'a> Evaluation<'v, 'a> {
         let (source, mut copy) =
             (SparseString::open(self, from, root)?, SparseString::new(self, to));
         copy.write(source.size(), &source.parts()?).map(|()| copy.save(self, found.expires_at_ms))
+    }
+
+    /// Has a coordinator combine bitmaps, and writes the result. Returns `false` if it cannot, because this transaction
+    /// has changed a source, or has used that result already.
+    pub(crate) fn adopt_combination(
+        &mut self,
+        to: &'a [u8],
+        request: &CombineRequest,
+    ) -> std::result::Result<bool, EvalError<'a>> {
+        let key = request.to_key();
+        let view = self.view;
+        let value = match view.get(&key) {
+            Seen::PresentElsewhere { .. } => return Err(EvalError::NeedValues(vec![key.into()])),
+            Seen::Present { value, .. } => value,
+            Seen::Absent => return Ok(false),
+        };
+
+        let expires_at_ms = self.default_expiry(to);
+        if !request.is_staged {
+            // The result becomes chunks, which are copied for its shard.
+            announce(2 * value.len())?;
+            return self.put_copy(to, value, expires_at_ms).map(|()| true);
+        }
+
+        let id = id_of(value).ok_or_else(damaged)?;
+        let sentinel = hidden_keys::sentinel(to, id);
+        if view.get(&sentinel) == Seen::Absent {
+            return Ok(false);
+        }
+        self.writes.extend([Update::delete(sentinel), put_owner(to, id)]);
+        self.put_typed(to, (value.to_vec(), large_string::VALUE_TYPE), expires_at_ms);
+        Ok(true)
     }
 
     /// Has a coordinator copy the chunks, and gives them to `to`. Returns `false` if that copy is used already.

@@ -17,6 +17,8 @@ use crate::evaluation::{Evaluation, SPARSE_SIZE_MAX, STRING_SIZE_MAX, Update};
 pub(crate) const VALUE_TYPE: ValueType = ValueType::STRING.with_chunks(true);
 /// The size of each chunk but the last, in bytes. It is part of the stored format.
 pub(super) const CHUNK_SIZE: usize = 8 * 1024;
+/// Bytes that are only copied or combined count as one in this many towards the work of a request.
+pub(super) const COPY_DISCOUNT: usize = 64;
 /// Minimum size of a root without the numbers of its chunks, in bytes.
 const HEAD_SIZE_MIN: usize = 12;
 
@@ -38,7 +40,7 @@ impl<'v, 'a> LargeString<'v, 'a> {
     ) -> Result<Self> {
         let (mut chunks, size) = (evaluation.chunks_of(key), size_in(root).ok_or_else(damaged)?);
         chunks.decode_head(&mut root).ok_or_else(damaged)?;
-        chunks.charge(root.len())?;
+        chunks.charge(root.len() / COPY_DISCOUNT)?;
         let numbers = Vec::from_iter(std::iter::from_fn(|| take_number(&mut root)).skip(1));
         (numbers.len() == size.div_ceil(CHUNK_SIZE))
             .then_some(LargeString { chunks, numbers, size })
@@ -58,10 +60,18 @@ impl<'v, 'a> LargeString<'v, 'a> {
         Ok(parts.concat())
     }
 
+    /// Returns the chunks that have bytes of a range within the string, with their offsets.
+    pub(crate) fn pieces(&self, range: Range<usize>) -> Result<Vec<(usize, &'v [u8])>> {
+        each(indexes(&range), |index| {
+            Ok((index * CHUNK_SIZE, self.chunk(index, CHUNK_SIZE / COPY_DISCOUNT)?))
+        })
+    }
+
     /// Grows the string to `size` with zeros, and puts bytes at offsets. Call it once, before `save`.
     pub(crate) fn write(&mut self, size: usize, patches: &[(usize, &[u8])]) -> Result<()> {
         let grown = indexes(&(self.size..size)).filter(|_| self.size < size);
-        let touched = patch(size, patches, grown, |index| self.chunk(index, CHUNK_SIZE))?;
+        let touched =
+            patch(size, patches, grown, |index| self.chunk(index, CHUNK_SIZE / COPY_DISCOUNT))?;
         for (index, (old, new)) in touched {
             if new != old {
                 match self.numbers.get_mut(index) {

@@ -14,14 +14,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use super::chunks::Chunks;
-use super::large_string::{CHUNK_SIZE, VALUE_TYPE, indexes, part_of, patch, size_in, touched_by};
+use super::large_string::{
+    CHUNK_SIZE, COPY_DISCOUNT, VALUE_TYPE, indexes, part_of, patch, size_in, touched_by,
+};
 use super::tree_node::{Stored, put_number, put_sized, take_link, take_number, take_sized};
 use super::{Result, damaged, each};
-use crate::evaluation::{Evaluation, SPARSE_SIZE_MAX, Update};
+use crate::evaluation::{Evaluation, SPARSE_SIZE_MAX, STRING_SIZE_MAX, Update};
 
 /// The number of positions in the root and in a directory. It is part of the stored format.
 const FANOUT: usize = 256;
 const CHUNK_BITS: usize = 8 * CHUNK_SIZE;
+
+/// The bytes that one directory covers.
+pub(crate) const DIRECTORY_SPAN: usize = FANOUT * CHUNK_SIZE;
 
 const _: () = assert!(SPARSE_SIZE_MAX == FANOUT * FANOUT * CHUNK_SIZE);
 
@@ -125,6 +130,13 @@ impl<'v, 'a> SparseString<'v, 'a> {
         })
     }
 
+    /// Like `parts`, for the chunks that have bytes of a range.
+    pub(crate) fn pieces(&self, range: Range<usize>) -> Result<Vec<(usize, &'v [u8])>> {
+        each(self.links_in(indexes(&range))?, |link| {
+            Ok((link.index * CHUNK_SIZE, self.read_chunk(&link)?))
+        })
+    }
+
     /// Grows the string to `size`, and puts bytes at offsets. Call it once, before `save`.
     pub(crate) fn write(&mut self, size: usize, patches: &[(usize, &[u8])]) -> Result<()> {
         let forced = self.directories.is_empty().then_some((size - 1) / CHUNK_SIZE);
@@ -135,7 +147,7 @@ impl<'v, 'a> SparseString<'v, 'a> {
         })?);
         let patched = patch(size, patches, forced.into_iter(), |index| {
             let link = touched.get(&(index / FANOUT)).and_then(|(links, _)| find(links, index));
-            link.map_or(Ok(&[][..]), |link| self.chunks.read(link.number))
+            link.map_or(Ok(&[][..]), |link| self.read_chunk(link))
         })?;
         for (index, (old, new)) in patched {
             let one_count = count_ones(&new);
@@ -177,7 +189,64 @@ impl<'v, 'a> SparseString<'v, 'a> {
     }
 
     fn links_of(&self, directory: &Link) -> Result<Vec<Link>> {
-        decode(self.chunks.read(directory.number)?, directory.index * FANOUT).ok_or_else(damaged)
+        decode(self.read_chunk(directory)?, directory.index * FANOUT).ok_or_else(damaged)
+    }
+
+    fn read_chunk(&self, link: &Link) -> Result<&'v [u8]> {
+        self.chunks.read_using(link.number, CHUNK_SIZE / COPY_DISCOUNT)
+    }
+}
+
+/// Lays out a sparse string whose chunks are stored before its root.
+pub(crate) struct SparseBuilder {
+    size: usize,
+    directories: Vec<Link>,
+    next_number: u64,
+}
+
+impl SparseBuilder {
+    pub(crate) fn new(size: usize) -> SparseBuilder {
+        assert!(STRING_SIZE_MAX < size && size <= SPARSE_SIZE_MAX, "the string is sparse");
+        SparseBuilder { size, directories: Vec::new(), next_number: 0 }
+    }
+
+    /// Takes the next `DIRECTORY_SPAN` bytes, or the rest. Returns the chunks to store, with their numbers.
+    pub(crate) fn add(&mut self, start: usize, bytes: &[u8]) -> Vec<(u64, Vec<u8>)> {
+        assert!(start.is_multiple_of(DIRECTORY_SPAN), "the bytes are those of one directory");
+        assert_eq!(start + bytes.len(), self.size.min(start + DIRECTORY_SPAN));
+
+        let mut stored = Vec::new();
+        let mut store = |index: usize, one_count: usize, bytes: Vec<u8>| {
+            let number = self.next_number;
+            self.next_number += 1;
+            stored.push((number, bytes));
+            Link { index, number, one_count }
+        };
+
+        let last_index = (self.size - 1) / CHUNK_SIZE;
+        let mut links = Vec::new();
+        for (chunk, index) in bytes.chunks(CHUNK_SIZE).zip(start / CHUNK_SIZE..) {
+            let one_count = count_ones(chunk);
+            if one_count != 0 || index == last_index {
+                links.push(store(index, one_count, chunk.to_vec()));
+            }
+        }
+
+        if !links.is_empty() {
+            let mut directory = Vec::new();
+            encode(&links, &mut directory);
+            let one_count = links.iter().map(|link| link.one_count).sum();
+            self.directories.push(store(start / DIRECTORY_SPAN, one_count, directory));
+        }
+        stored
+    }
+
+    pub(crate) fn into_root(self, id: u64) -> Vec<u8> {
+        let mut root = id.to_le_bytes().to_vec();
+        put_number(self.next_number, &mut root);
+        put_number(self.size as u64, &mut root);
+        encode(&self.directories, &mut root);
+        root
     }
 }
 

@@ -32,6 +32,11 @@ impl StringParts {
         StringParts { key, bytes, expires_at_ms, if_absent, offset: None }
     }
 
+    /// Returns the parts of a value without a TTL, which replaces any other.
+    pub(crate) fn of_shared(key: &[u8], bytes: Bytes) -> StringParts {
+        StringParts { bytes, ..StringParts::new(key, Vec::new(), 0, false) }
+    }
+
     /// Returns the number of bytes after the previous part.
     pub fn remaining(&self) -> usize {
         self.bytes.len() - self.offset.unwrap_or(0)

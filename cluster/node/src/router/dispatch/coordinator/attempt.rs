@@ -19,7 +19,9 @@ use crate::command::OwnedInvocation;
 use crate::command::transaction::Effects;
 use crate::context::{Deadline, Feature, Shards, now};
 use crate::encoding::transaction::TransactionId;
-use crate::evaluation::hidden_keys::{CopyRequest, is_hidden};
+use crate::evaluation::hidden_keys::{
+    CombineRequest, CombinedSource, CopyRequest, is_hidden, is_request,
+};
 use crate::evaluation::{REPLY_SIZE_MAX, STRING_SIZE_MAX, View};
 use crate::protocol_events::{ProtocolEvent, has_listener, stall_at};
 use crate::request::coordination::{
@@ -377,19 +379,27 @@ impl Reader for OptimisticAttempt<'_> {
         self.call_leader(group, Task::Command(command)).await
     }
 
+    async fn hold(&mut self, sources: &[CombinedSource]) -> Result<(), Failure> {
+        let is_source = |key: &[u8]| sources.binary_search_by_key(&key, |it| &it.key[..]).is_ok();
+        self.renew_reservations(is_source).await
+    }
+
     async fn read_missing(&mut self, effects: &Effects) -> Result<bool, Failure> {
         let unknown = Vec::from_iter(
             effects.keys.keys().filter(|key| !self.read_set.contains(key) && !is_hidden(key)),
         );
-        let missing =
-            Vec::from_iter(effects.missing.iter().filter(|key| CopyRequest::decode(key).is_none()));
+        let missing = Vec::from_iter(effects.missing.iter().filter(|key| !is_request(key)));
         // Only an evaluation that lacks nothing else knows which copies it needs.
         if unknown.is_empty() && missing.is_empty() {
-            for (key, request) in
-                effects.missing.iter().filter_map(|key| Some((key, CopyRequest::decode(key)?)))
-            {
-                let id = Box::pin(self.copy(request)).await?;
-                self.read_set.add_value(key.clone(), Some(id.to_le_bytes().to_vec().into()));
+            for key in &effects.missing {
+                let value = if let Some(request) = CopyRequest::decode(key) {
+                    Box::pin(self.copy(request)).await?.to_le_bytes().to_vec().into()
+                } else {
+                    let request =
+                        CombineRequest::of_key(key).expect("there are two kinds of request");
+                    Box::pin(self.combine(&request)).await?
+                };
+                self.read_set.add_value(key.clone(), Some(value));
             }
             return Ok(!effects.missing.is_empty());
         }

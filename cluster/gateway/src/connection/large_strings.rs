@@ -1,0 +1,52 @@
+//! `SET` and `GET` of a string that the node moves in parts.
+//!
+//! A `GET` runs like any other, and its error tells that the string is large. It then keeps its place among the replies
+//! until all earlier ones are being sent, so a pipeline of such commands has at most two values in memory.
+
+use std::rc::Rc;
+
+use bytes::Bytes;
+use evenkeel_node::api::Execution;
+use evenkeel_node::command::Invocation;
+
+use super::Connection;
+use crate::commands::Outcome;
+use crate::service::Service;
+use crate::session::Session;
+
+impl<S: Service> Connection<S> {
+    /// Returns `None` unless the command sets a string in parts.
+    #[cold]
+    pub(super) fn start_large_set(
+        &self,
+        session: &mut Session,
+        command: &Invocation<'_>,
+    ) -> Option<Outcome> {
+        let node = self.shared.service.node()?;
+        Some(match node.start_large_set(session.keyspace, command, &session.order)? {
+            Execution::Done(reply) => reply.into(),
+            Execution::Pending(reply) => {
+                // The later commands of a local keyspace would not wait for its further requests.
+                session.is_barrier_pending = true;
+                Outcome::Pending { reply, reply_size: 0 }
+            }
+        })
+    }
+
+    /// Begins to read the string of the first reply, if that is its turn.
+    #[cold]
+    pub(super) fn read_next_string(&self) {
+        let Some(node) = self.shared.service.node() else { return };
+        let size_max = self.shared.limits().string_size_max();
+        let has_begun = self.replies.borrow_mut().begin_unread_string(|record, found| {
+            let client = Rc::clone(&self.client);
+            let position = record.position;
+            let is_last = move || client.command_count.get() == position;
+            let key = Bytes::copy_from_slice(&record.argument);
+            Box::pin(node.read_large_string((record.keyspace, key), found, size_max, is_last))
+        });
+        if has_begun {
+            self.progress.set(true);
+        }
+    }
+}
