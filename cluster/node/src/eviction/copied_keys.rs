@@ -12,12 +12,14 @@ use crate::storage::Storage;
 
 /// One part in this many of the keys may go at any time. Compaction copies the others of their segments.
 const OLDEST_PARTS: u64 = 4;
+/// This many keys that are passed over in vain count as one eviction for the end of a limit. They count more for its
+/// rise, because only the end exposes later writes, whose segments are by then the oldest.
+const PASSED_PER_EVICTION: u64 = 32;
 
 #[derive(Default)]
 pub(super) struct CopiedKeys {
     samples: BTreeMap<u32, Sample>,
-    /// The keys that any replica has evicted, and a quarter of those that were passed over in vain.
-    progress: u64,
+    progress: Progress,
     /// The sums over all caches at the last update.
     evicted_count: u64,
     key_count: u64,
@@ -26,7 +28,15 @@ pub(super) struct CopiedKeys {
 struct Sample {
     /// In ascending order.
     versions: Vec<u64>,
-    first_progress: u64,
+    first_progress: Progress,
+}
+
+#[derive(Clone, Copy, Default)]
+struct Progress {
+    /// The keys that any replica has evicted.
+    evicted: u64,
+    /// The keys that were passed over in vain.
+    passed: u64,
 }
 
 impl CopiedKeys {
@@ -69,11 +79,11 @@ impl CopiedKeys {
 
     /// Records that a round has passed over this many keys, and has not found enough others.
     pub(super) fn note_passed_in_vain(&mut self, count: u64) {
-        self.progress += count.div_ceil(OLDEST_PARTS);
+        self.progress.passed += count;
     }
 
     fn advance(&mut self, evicted_count: u64, key_count: u64) {
-        self.progress += evicted_count.saturating_sub(self.evicted_count);
+        self.progress.evicted += evicted_count.saturating_sub(self.evicted_count);
         self.evicted_count = evicted_count;
         self.key_count = key_count;
         self.samples.retain(|_, sample| sample.limit(self.progress, key_count).is_some());
@@ -87,10 +97,15 @@ impl CopiedKeys {
 
 impl Sample {
     /// Returns the newest version that may go, or `None` once any may.
-    fn limit(&self, progress: u64, key_count: u64) -> Option<u64> {
-        let rank = progress - self.first_progress + key_count / OLDEST_PARTS;
-        let position = (rank * self.versions.len() as u64).checked_div(key_count)?;
-        self.versions.get(position as usize).copied()
+    fn limit(&self, progress: Progress, key_count: u64) -> Option<u64> {
+        let passed = progress.passed - self.first_progress.passed;
+        let rank = progress.evicted - self.first_progress.evicted + key_count / OLDEST_PARTS;
+        if key_count <= rank + passed / PASSED_PER_EVICTION {
+            return None;
+        }
+
+        let position = (rank + passed / OLDEST_PARTS) * self.versions.len() as u64 / key_count;
+        self.versions.get(position as usize).or(self.versions.last()).copied()
     }
 }
 
@@ -115,6 +130,9 @@ mod tests {
         copied.note_passed_in_vain(800);
         assert_eq!(newest_that_may_go(&copied, 7), Some(750));
 
+        copied.advance(70_550, 1_000);
+        assert_eq!(newest_that_may_go(&copied, 7), Some(990));
+        copied.note_passed_in_vain(5_600);
         copied.advance(70_550, 1_000);
         assert!(!copied.has_limits());
     }

@@ -100,6 +100,8 @@ fn replace_nodes(disk_mib: u64, replaced_count: usize, time_max: Duration) {
     let mut application = Application { client, key_count: 0, slowest_round: Duration::ZERO };
     application.write_until(time_max, has_evicted);
     let full_count = key_count(&mut application.client);
+    // The order of eviction is exact only to a few segments, of which a small disk has few.
+    let newest_count = full_count / if disk_mib < 256 { 4 } else { 2 };
 
     for index in 0..replaced_count {
         let other_port = trial.ports[(index + 1) % nodes.len()];
@@ -121,7 +123,7 @@ fn replace_nodes(disk_mib: u64, replaced_count: usize, time_max: Duration) {
             application.slowest_round,
         );
         assert!(full_count / 10 * 9 < held_count);
-        application.expect_newest_keys(full_count / 2);
+        application.expect_newest_keys(newest_count);
     }
 
     // The copied keys leave in the order of their age, and so do those after them.
@@ -130,7 +132,7 @@ fn replace_nodes(disk_mib: u64, replaced_count: usize, time_max: Duration) {
         while application.key_count < end {
             application.run_round();
         }
-        application.expect_newest_keys(full_count / 2);
+        application.expect_newest_keys(newest_count);
     }
 
     for node in &mut nodes {
