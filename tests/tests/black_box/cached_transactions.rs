@@ -70,7 +70,7 @@ fn a_plain_transaction_past_the_limits_of_a_coordinator_runs_in_each_shard() {
     let node = Standalone::start(&[]);
     let client = &mut node.connect();
     check(client, "SELECT shared", "OK");
-    let reads = "; BITCOUNT a; BITCOUNT b".repeat(140);
+    let reads = "; BITCOUNT a; BITCOUNT b".repeat(2_200);
     let commands = format!("MSET a {0} b {0}{reads}", "x".repeat(999_999));
     check(client, "WATCH a", "OK");
     exec(client, &commands, "split it");

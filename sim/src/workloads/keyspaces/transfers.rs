@@ -11,7 +11,7 @@ use evenkeel_wire::reply::Reply;
 use super::refills::select;
 use crate::random::Random;
 use crate::reports::text::describe;
-use crate::scenarios::plan::NamedWorkload;
+use crate::scenarios::plan::{NamedWorkload, Setting};
 use crate::simulation::World;
 use crate::workloads::named::{NamedClient, PREFIX};
 use crate::workloads::push_session::PushSession;
@@ -68,6 +68,10 @@ impl NamedClient for Client {
         let [other_hash, other_bitmap] =
             ["hash", "bitmap"].map(|name| format!("{PREFIX}{name}{}", 1 - operand / 2 % 2));
         let reply = match verb {
+            // Earlier cluster versions refuse such a string.
+            "string" if world.plan.knobs.setting(Setting::ClusterVersion).is_some() => {
+                return Some(());
+            }
             "string" | "mark" => use_string(session, verb, operand).await?,
             "write" => {
                 let fields = (0..FIELD_COUNT).map(|field| format!(" {field} {operand}"));
