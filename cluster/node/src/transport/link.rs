@@ -372,6 +372,9 @@ impl Peers {
         if let Some(link) = self.by_replica.borrow().get(&to)
             && (link.is_open() || !matches!(message, Message::Heartbeat { .. }))
         {
+            if !link.is_open() {
+                link.send_queue.borrow_mut().drop_backlog();
+            }
             link.send_queue.borrow_mut().consensus(group, to, message, terms);
             link.on_queued();
         }

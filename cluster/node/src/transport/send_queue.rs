@@ -39,6 +39,9 @@ const RETAINED_BYTES_MAX: usize = 1024 * 1024;
 /// Maximum capacity that the message vector keeps between wake-ups.
 const RETAINED_COUNT_MAX: usize = 1024;
 
+/// Maximum number of consensus messages that wait for a connection.
+const BACKLOG_COUNT_MAX: usize = 8 * 1024;
+
 /// Maximum payload bytes of a coalesced `Accept`.
 const COALESCED_BYTES_MAX: usize = 1024 * 1024;
 
@@ -103,6 +106,15 @@ impl SendQueue {
         }
         *position = self.messages.len();
         self.messages.push(Outgoing { group, to, message, terms, size });
+    }
+
+    /// Drops the consensus messages if many have waited for a connection. A node that is cut off repeats its requests
+    /// for votes in every shard, and only the latest are of use.
+    pub(crate) fn drop_backlog(&mut self) {
+        if BACKLOG_COUNT_MAX <= self.messages.len() {
+            let count = self.take_messages().len();
+            self.dropped += count as u64;
+        }
     }
 
     /// Queues a frame. Returns `false` and drops the frame if the queue is full.
@@ -294,6 +306,17 @@ mod tests {
         let messages: Vec<(u32, Message)> =
             send_queue.take_messages().map(|outgoing| (outgoing.group, outgoing.message)).collect();
         assert_eq!(messages, [(1, coalesced), (2, accept(3, 1)), (2, accept(9, 1))]);
+    }
+
+    #[test]
+    fn a_long_backlog_gives_way_to_the_latest_messages() {
+        let mut send_queue = SendQueue::default();
+        for number in 0..=BACKLOG_COUNT_MAX as u64 {
+            send_queue.drop_backlog();
+            send_queue.consensus(1, ReplicaId(2), accept(2 * number, 1), Terms::None);
+        }
+        let latest = accept(2 * BACKLOG_COUNT_MAX as u64, 1);
+        assert!(send_queue.take_messages().map(|outgoing| outgoing.message).eq([latest]));
     }
 
     #[test]
