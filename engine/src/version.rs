@@ -17,12 +17,14 @@ mod cell;
 mod clock;
 mod codec;
 mod elements;
+mod expiry;
 mod page;
 mod parts;
 #[cfg(test)]
 mod tests;
 #[doc(hidden)]
 pub mod typed;
+mod unread;
 mod vector;
 
 /// An expired value of up to this many bytes is not worth a write to discard it.

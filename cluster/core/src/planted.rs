@@ -245,6 +245,10 @@ planted_bugs! {
     DeltaAfterGap => "node/delta-after-gap",
     /// A delete forgets which increments it has seen, so they return with a concurrent one.
     ResetPurgedEarly => "node/reset-purged-early",
+    /// A write to an expired key removes its content, although another replica has extended the TTL.
+    WriteRemovesExpired => "node/write-removes-expired",
+    /// A tombstone that is only on disk is never purged.
+    UnlistedNeverPurged => "node/unlisted-never-purged",
     /// Anti-entropy skips some hash slots.
     MerkleLeafMissed => "node/merkle-leaf-missed",
     /// During a move only the new replicas count, and the move ends without copying.

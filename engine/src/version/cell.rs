@@ -13,6 +13,8 @@
 //!
 //! **Invariant.** An entry never changes, and the context of its key contains its dot.
 
+use std::ops::Range;
+
 use bytes::{Buf, Bytes};
 
 use super::codec::{put_dot, put_number, put_sized, take_dot, take_number, take_sized};
@@ -101,9 +103,11 @@ impl Cell {
         result
     }
 
-    /// `position` applies if the element is new.
-    pub(super) fn change(&mut self, change: Change, dot: Dot, time_ms: u64, position: u64) {
-        let position = self.live().next().map_or(position, |entry| entry.position);
+    /// The change is at the end of `life_ms`, and earlier entries than its start have expired. `position` applies if
+    /// the element is new.
+    pub(super) fn change(&mut self, change: Change, dot: Dot, life_ms: &Range<u64>, position: u64) {
+        let is_shown = |entry: &Entry| life_ms.start <= entry.time_ms;
+        let position = self.live().find(|it| is_shown(it)).map_or(position, |it| it.position);
         let content = match change {
             Change::Remove => return self.remove(dot, |_| true),
             Change::Assign(value) => {
@@ -115,7 +119,7 @@ impl Cell {
                 let is_own = |entry: &Entry| {
                     entry.dot.actor == dot.actor && matches!(entry.content, Content::Total { .. })
                 };
-                let own = self.entries.iter().position(is_own);
+                let own = self.entries.iter().rposition(|it| is_own(it) && is_shown(it));
                 match own.map(|index| self.entries.remove(index).content) {
                     Some(Content::Total { series, total }) => {
                         Content::Total { series, total: total.wrapping_add(amount) }
@@ -124,7 +128,7 @@ impl Cell {
                 }
             }
         };
-        self.insert(Entry { time_ms, dot, position, content });
+        self.insert(Entry { time_ms: life_ms.end.max(life_ms.start), dot, position, content });
     }
 
     /// Removes the chosen values and totals, as the write `dot`.

@@ -15,7 +15,9 @@
 //!
 //! ```text
 //! v size, the counter's cell
-//! 1 0, v size, items     or, if abridged:     1 1, summary, v count, page ids of 8
+//! and one of:  1 0, v size, items
+//!              1 1, summary, v count, page ids of 8     if abridged
+//!              1 2, v count, headings                   for a root with an index
 //! ```
 
 use bytes::{Buf, BufMut, Bytes};
@@ -29,6 +31,10 @@ const FORMAT: u8 = 1;
 const FORMAT_WITH_RENEWALS: u8 = 2;
 const FORMAT_TYPED: u8 = 3;
 pub(super) const FORMAT_DELTA: u8 = 4;
+
+const ELEMENTS_WHOLE: u8 = 0;
+const ELEMENTS_OMITTED: u8 = 1;
+const ELEMENTS_INDEX: u8 = 2;
 
 /// Bytes that hold the metadata of most sets.
 const METADATA_CAPACITY: usize = 80;
@@ -126,26 +132,40 @@ impl VersionSet {
 fn put_elements(elements: &Elements, target: &mut Vec<u8>) {
     match elements {
         Elements::Pages(pages) => {
-            target.push(0);
+            target.push(ELEMENTS_WHOLE);
             put_number(elements.summary().size, target);
-            pages.iter().for_each(|page| target.extend_from_slice(&page.items));
+            pages.iter().for_each(|page| target.extend_from_slice(page.encoded_items()));
         }
         Elements::Omitted { summary, page_ids } => {
-            target.push(1);
+            target.push(ELEMENTS_OMITTED);
             summary.encode(target);
             put_number(page_ids.len() as u64, target);
             page_ids.iter().for_each(|id| target.put_u64_le(*id));
+        }
+        Elements::Index(pages) => {
+            target.push(ELEMENTS_INDEX);
+            put_number(pages.len() as u64, target);
+            pages.iter().for_each(|page| page.encode_heading(target));
         }
     }
 }
 
 fn take_elements(source: &mut Bytes) -> Option<Elements> {
-    if source.try_get_u8().ok()? == 0 {
-        return Page::split(&take_sized(source)?).map(Elements::Pages);
+    match source.try_get_u8().ok()? {
+        ELEMENTS_WHOLE => Page::split(&take_sized(source)?).map(Elements::Pages),
+        ELEMENTS_OMITTED => {
+            let summary = Summary::decode(source)?;
+            let page_ids = (0..take_number(source)?).map(|_| source.try_get_u64_le().ok());
+            Some(Elements::omitted(summary, page_ids.collect::<Option<_>>()?))
+        }
+        ELEMENTS_INDEX => {
+            let headings = (0..take_number(source)?).map(|_| Page::decode_heading(source));
+            let pages: Vec<Page> = headings.collect::<Option<_>>()?;
+            let is_ordered = pages.is_sorted_by(|one, next| one.start < next.start);
+            (is_ordered && !pages.is_empty()).then_some(Elements::Index(pages))
+        }
+        _ => None,
     }
-    let summary = Summary::decode(source)?;
-    let page_ids = (0..take_number(source)?).map(|_| source.try_get_u64_le().ok());
-    Some(Elements::omitted(summary, page_ids.collect::<Option<_>>()?))
 }
 
 pub(super) fn put_sized(bytes: &[u8], target: &mut Vec<u8>) {

@@ -17,6 +17,8 @@ pub(super) enum Elements {
     Pages(Vec<Page>),
     /// The cells were left out. Only a stored root has the ids of their pages.
     Omitted { summary: Box<Summary>, page_ids: Vec<u64> },
+    /// A stored root with the headings of its pages.
+    Index(Vec<Page>),
 }
 
 impl Default for Elements {
@@ -45,7 +47,7 @@ impl Elements {
     pub(super) fn summary(&self) -> Summary {
         match self {
             Elements::Omitted { summary, .. } => **summary,
-            Elements::Pages(pages) => {
+            Elements::Pages(pages) | Elements::Index(pages) => {
                 let mut summary = Summary::default();
                 pages.iter().for_each(|page| summary.add(&page.summary));
                 summary
@@ -95,18 +97,23 @@ impl Elements {
             let index = page_index(pages, last_name);
             let of_page = match index {
                 0 => std::mem::take(&mut cells),
-                _ => cells.split_off(pages[index].first_name()),
+                _ => cells.split_off(&pages[index].start),
             };
             let mut items = replace_items(pages.get(index), &of_page);
             let mut replaced = index..pages.len().min(index + 1);
             // Removals would otherwise leave many small pages.
             if let Some(next) = pages.get(index + 1)
-                && items.len() + next.items.len() <= PAGE_SIZE_MAX / 2
+                && next.is_read()
+                && items.len() + next.encoded_items().len() <= PAGE_SIZE_MAX / 2
             {
-                items.extend_from_slice(&next.items);
+                items.extend_from_slice(next.encoded_items());
                 replaced.end += 1;
             }
-            pages.splice(replaced, Page::split(&items.into()).expect("the items are valid"));
+            let mut new = Page::split(&items.into()).expect("the items are valid");
+            if let Some(first) = new.first_mut().filter(|_| index != 0) {
+                first.start = pages[index].start.clone();
+            }
+            pages.splice(replaced, new);
         }
     }
 
@@ -120,7 +127,7 @@ impl Elements {
                 cells.extend([absent(missing)]);
             }
             if theirs.next_if(|next| next.name == item.name) != Some(item) {
-                cells.insert(page.items.slice_ref(item.name), page.cell_of(item));
+                cells.insert(page.encoded_items().slice_ref(item.name), page.cell_of(item));
             }
         }
         cells.extend(theirs.map(absent));
@@ -147,13 +154,13 @@ impl Elements {
     }
 }
 
-fn page_index(pages: &[Page], name: &[u8]) -> usize {
-    pages.partition_point(|page| page.first_name() <= name).saturating_sub(1)
+pub(super) fn page_index(pages: &[Page], name: &[u8]) -> usize {
+    pages.partition_point(|page| page.start <= name).saturating_sub(1)
 }
 
 fn replace_items(page: Option<&Page>, cells: &Cells) -> Vec<u8> {
     let mut old = page.into_iter().flat_map(Page::items).peekable();
-    let mut items = Vec::with_capacity(page.map_or(0, |page| page.items.len()));
+    let mut items = Vec::with_capacity(page.map_or(0, |page| page.encoded_items().len()));
     for (name, cell) in cells {
         while let Some(item) = old.next_if(|item| item.name <= &name[..]) {
             if item.name != name {

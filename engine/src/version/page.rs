@@ -4,12 +4,13 @@
 //! item     v size, name, v size, cell      The name starts with the number of its kind.
 //! summary  8 digest, v size, v highest position, 1 flags, and for each kind: v length, v latest time
 //! page     summary, items in the order of their names
+//! heading  v size, start, summary          What the index of a root has of a page
 //! ```
 
 use bytes::{Buf, BufMut, Bytes};
 
 use super::cell::Cell;
-use super::codec::{put_number, put_sized, take_number};
+use super::codec::{put_number, put_sized, take_number, take_sized};
 use super::typed::{Kind, stable_hash};
 
 /// Only a page with a single cell has more bytes of items.
@@ -22,7 +23,10 @@ const HAS_UNUSED_RESETS: u8 = 2;
 #[derive(Debug, Clone)]
 pub struct Page {
     pub(super) summary: Summary,
-    pub(super) items: Bytes,
+    /// The names of earlier pages are less than this, and those of this page are not.
+    pub(super) start: Bytes,
+    /// Empty until the page has been read.
+    items: Bytes,
 }
 
 /// A name and its encoded cell.
@@ -55,7 +59,7 @@ impl Page {
     pub fn encode(&self) -> Vec<u8> {
         let mut target = Vec::with_capacity(size_of::<Summary>() + self.items.len());
         self.summary.encode(&mut target);
-        target.extend_from_slice(&self.items);
+        target.extend_from_slice(self.encoded_items());
         target
     }
 
@@ -63,7 +67,33 @@ impl Page {
     pub fn decode(mut source: Bytes) -> Option<Page> {
         let summary = Summary::decode(&mut source)?;
         let is_whole = summary.size == source.len() as u64 && !source.is_empty();
-        is_whole.then_some(Page { summary, items: source })
+        let start = source.slice_ref(Item::take(&mut &source[..])?.name);
+        is_whole.then_some(Page { summary, start, items: source })
+    }
+
+    /// Returns the page as it is before it has been read.
+    pub(super) fn heading(&self) -> Page {
+        Page { items: Bytes::new(), ..self.clone() }
+    }
+
+    pub(super) fn encode_heading(&self, target: &mut Vec<u8>) {
+        put_sized(&self.start, target);
+        self.summary.encode(target);
+    }
+
+    pub(super) fn decode_heading(source: &mut Bytes) -> Option<Page> {
+        let start = take_sized(source)?;
+        Some(Page { summary: Summary::decode(source)?, start, items: Bytes::new() })
+    }
+
+    pub(super) fn is_read(&self) -> bool {
+        !self.items.is_empty()
+    }
+
+    /// Takes the items of the page that was read for this heading.
+    pub(super) fn fill(&mut self, read: &Page) {
+        assert_eq!(self.id(), read.id());
+        self.items = read.items.clone();
     }
 
     /// Divides encoded items into pages of similar sizes. Returns `None` if they are malformed.
@@ -71,28 +101,33 @@ impl Page {
         let wanted_size = items.len().div_ceil(items.len().div_ceil(PAGE_SIZE_MAX).max(1));
         let (mut pages, mut summary, mut previous) = (Vec::new(), Summary::default(), None);
         let (mut start, mut rest) = (0, &items[..]);
+        let mut start_name = Bytes::new();
         while !rest.is_empty() {
             let offset = items.len() - rest.len();
             let item = Item::take(&mut rest).filter(|item| previous < Some(item.name))?;
-            previous = Some(item.name);
+            let previous_name = previous.replace(item.name).unwrap_or_default();
             let end = items.len() - rest.len();
             if start != offset && (wanted_size <= offset - start || PAGE_SIZE_MAX < end - start) {
-                pages.push(Page { summary, items: items.slice(start..offset) });
+                pages.push(Page { summary, start: start_name, items: items.slice(start..offset) });
+                start_name = items.slice_ref(shortest_after(previous_name, item.name));
                 (start, summary) = (offset, Summary::default());
             }
             let cell = Cell::decode(items.slice_ref(item.cell)).filter(|cell| !cell.is_empty())?;
             summary.add(&Summary::of(Kind::of_name(item.name)?, &cell, &items[offset..end]));
         }
-        pages.extend((!items.is_empty()).then(|| Page { summary, items: items.slice(start..) }));
+        if !items.is_empty() {
+            pages.push(Page { summary, start: start_name, items: items.slice(start..) });
+        }
         Some(pages)
     }
 
-    pub(super) fn first_name(&self) -> &[u8] {
-        self.items().next().expect("a page is not empty").name
+    pub(super) fn encoded_items(&self) -> &Bytes {
+        assert!(self.is_read(), "a page is read before its items are used");
+        &self.items
     }
 
     pub(super) fn items(&self) -> impl Iterator<Item = Item<'_>> {
-        let mut rest = &self.items[..];
+        let mut rest = &self.encoded_items()[..];
         std::iter::from_fn(move || Item::take(&mut rest))
     }
 
@@ -104,6 +139,12 @@ impl Page {
     pub(super) fn cells(&self) -> impl Iterator<Item = (Bytes, Cell)> {
         self.items().map(|item| (self.items.slice_ref(item.name), self.cell_of(item)))
     }
+}
+
+/// Returns the shortest prefix of `name` that is greater than `previous`.
+fn shortest_after<'a>(previous: &[u8], name: &'a [u8]) -> &'a [u8] {
+    let shared_size = previous.iter().zip(name).take_while(|(one, other)| one == other).count();
+    &name[..=shared_size]
 }
 
 impl<'a> Item<'a> {

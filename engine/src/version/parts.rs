@@ -3,7 +3,7 @@
 //! | Part | Contents |
 //! | --- | --- |
 //! | Abridged set | Everything but the elements, of which it has a summary |
-//! | Root | An abridged set with the ids of its pages |
+//! | Root | An abridged set with the ids of its pages, or with an index of them |
 //! | Delta | An abridged set with the cells that a write has changed |
 //! | Increments | The totals and resets that a read has seen |
 //!
@@ -19,7 +19,10 @@ use super::codec::{FORMAT_DELTA, put_sized, take_sized};
 use super::elements::{Cells, Elements};
 use super::page::{Item, Page, Summary};
 use super::typed::Kind;
-use super::{VersionSet, VersionVector};
+use super::{Sibling, VersionSet, VersionVector};
+
+/// A root has no index if the names in it would take more bytes than this.
+const INDEX_NAMES_SIZE_MAX: usize = 256 * 1024;
 
 /// The difference between two states of one replica. For a copy that has seen the earlier state, merging it is the
 /// same as merging the later one.
@@ -28,7 +31,7 @@ pub struct Delta {
     /// The siblings of the earlier state. Every write in its history is one of them or precedes one.
     required: VersionVector,
     later: VersionSet,
-    cells: Cells,
+    pub(super) cells: Cells,
 }
 
 /// What a write needs besides a causal context in order to remove exactly the increments that it has seen.
@@ -41,7 +44,7 @@ pub struct Increments {
 #[doc(hidden)]
 impl VersionSet {
     pub fn is_abridged(&self) -> bool {
-        matches!(self.elements, Elements::Omitted { .. })
+        !matches!(self.elements, Elements::Pages(_))
     }
 
     /// Leaves out the elements, if there are any.
@@ -55,6 +58,17 @@ impl VersionSet {
         self.with_page_ids(self.page_ids())
     }
 
+    /// Returns a root that shows which page holds an element. The set must have pages.
+    #[must_use]
+    pub fn indexed_root(&self) -> VersionSet {
+        let names_size: usize = self.pages().iter().map(|page| page.start.len()).sum();
+        if INDEX_NAMES_SIZE_MAX < names_size {
+            return self.root();
+        }
+        let elements = Elements::Index(self.pages().iter().map(Page::heading).collect());
+        VersionSet { elements, ..self.abridged() }
+    }
+
     /// Panics if the set is abridged.
     pub fn pages(&self) -> &[Page] {
         self.elements.pages()
@@ -62,14 +76,19 @@ impl VersionSet {
 
     pub fn page_ids(&self) -> Vec<u64> {
         match &self.elements {
-            Elements::Pages(pages) => pages.iter().map(Page::id).collect(),
+            Elements::Pages(pages) | Elements::Index(pages) => pages.iter().map(Page::id).collect(),
             Elements::Omitted { page_ids, .. } => page_ids.clone(),
         }
     }
 
     /// Completes a root. Returns `None` unless these are its pages.
-    pub fn with_pages(self, pages: Vec<Page>) -> Option<VersionSet> {
+    pub fn with_pages(self, mut pages: Vec<Page>) -> Option<VersionSet> {
         let is_complete = pages.iter().map(Page::id).eq(self.page_ids());
+        if let Elements::Index(headings) = &self.elements {
+            for (page, heading) in pages.iter_mut().zip(headings) {
+                page.start = heading.start.clone();
+            }
+        }
         let elements = Elements::Pages(pages);
         (is_complete && elements == self.elements).then_some(VersionSet { elements, ..self })
     }
@@ -97,13 +116,15 @@ impl VersionSet {
     /// Returns whether `merge_delta` has the effect of merging the whole later state.
     pub fn accepts(&self, delta: &Delta) -> bool {
         // The sender has purged such a sibling, and the delta does not remove its elements.
-        let is_purged = |dot| {
-            delta.later.context.contains(dot)
-                && delta.later.find(dot).is_err()
-                && !delta.required.contains(dot)
+        let is_purged = |&Sibling { dot, expires_at_ms, .. }: &Sibling| {
+            // An expired sibling stays beside a later one of its actor, so the vector does not show who has it.
+            let sender_had = match expires_at_ms {
+                0 => delta.required.contains(dot),
+                _ => delta.required.dots().any(|required| required == dot),
+            };
+            delta.later.context.contains(dot) && delta.later.find(dot).is_err() && !sender_had
         };
-        self.context.covers(&delta.required)
-            && !self.siblings.iter().any(|sibling| is_purged(sibling.dot))
+        self.context.covers(&delta.required) && !self.siblings.iter().any(is_purged)
     }
 
     pub fn merge_delta(&mut self, delta: &Delta) {

@@ -5,9 +5,12 @@
 //!
 //! **Invariant.** A set with a live entry has an edit.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 
 use super::elements::Cells;
+use super::expiry::{Kept, Survivors};
 use super::page::Summary;
 pub use super::page::{PAGE_SIZE_MAX, Page};
 pub use super::parts::{Delta, Increments};
@@ -36,7 +39,7 @@ pub struct Current {
     renewed_at: Timestamp,
     created_ms: u64,
     /// Earlier entries have expired. Later ones were written without knowledge of that TTL.
-    since_ms: u64,
+    pub(super) since_ms: u64,
     /// The sibling with the string to which a counter adds.
     base: Option<Dot>,
 }
@@ -75,6 +78,17 @@ pub struct Edit {
     /// At most one for each name. A string takes only `Add`.
     pub changes: Vec<(Bytes, Change)>,
     pub expires_at_ms: u64,
+    /// What has expired until this time is removed. Later content stays hidden, for an extension of its TTL that has
+    /// not arrived yet.
+    pub settled_ms: u64,
+}
+
+/// What an edit leaves of a key.
+pub(super) struct Remainder {
+    /// `None` if the edit creates the key.
+    current: Option<Current>,
+    since_ms: u64,
+    kept: Kept,
 }
 
 impl Kind {
@@ -84,7 +98,7 @@ impl Kind {
         Kind::COLLECTIONS.get(usize::from(*name.first()?)).copied()
     }
 
-    fn cell_name(self, name: &[u8]) -> Vec<u8> {
+    pub(super) fn cell_name(self, name: &[u8]) -> Vec<u8> {
         [&[self as u8], name].concat()
     }
 }
@@ -124,14 +138,8 @@ impl VersionSet {
 
     /// Of concurrent types, the one with the latest entry wins. Of concurrent TTLs, the latest change wins.
     pub fn current(&self, now_ms: u64) -> Option<Current> {
+        let Survivors { writes, since_ms } = self.survivors(now_ms);
         let base = self.latest_plain().filter(|sibling| sibling.value.is_some());
-        let edits = self.siblings.iter().filter(|sibling| self.edits.contains_key(&sibling.dot));
-        let mut writes: Vec<&Sibling> = edits.chain(base).collect();
-        let mut since_ms = 0;
-        while let Some(at_ms) = self.latest_expiry(&writes, now_ms) {
-            since_ms = since_ms.max(at_ms);
-            writes.retain(|write| write.expires_at_ms != at_ms && at_ms <= write.timestamp.ms());
-        }
         let (renewed_at, expires_at_ms) = writes.iter().map(|write| self.ttl(write)).max()?;
         let created_ms = writes.iter().map(|write| self.created_ms(write)).min()?.max(since_ms);
         let base = base.filter(|base| writes.iter().any(|write| write.dot == base.dot));
@@ -157,7 +165,9 @@ impl VersionSet {
     /// Returns the time from which `current` is `None`, if that time comes.
     pub fn ends_at_ms(&self) -> Option<u64> {
         let times_ms = self.siblings.iter().map(|sibling| sibling.expires_at_ms).chain([0]);
-        times_ms.filter(|time_ms| self.current(*time_ms).is_none()).min()
+        let end_ms = times_ms.filter(|time_ms| self.current(*time_ms).is_none()).min()?;
+        // A purge must wait for the extensions of hidden content.
+        Some(end_ms.max(self.survivors(end_ms).since_ms))
     }
 
     /// Reads one element. Only a string can be read from an abridged set.
@@ -188,12 +198,14 @@ impl VersionSet {
         }
     }
 
-    /// Applies a write that has seen this whole set, and removes what is hidden or has expired at `now_ms`.
+    /// Applies a write that has seen this whole set, and removes the entries of other types.
     ///
     /// As for `write`, the set must be the actor's own copy.
     pub fn edit(&mut self, edit: Edit, dot: Dot, timestamp: Timestamp, now_ms: u64) {
-        let Edit { kind, replaces, changes, expires_at_ms } = edit;
-        let current = self.current(now_ms).filter(|current| current.kind == kind && !replaces);
+        let remainder = self.remainder(&edit, now_ms);
+        let Edit { kind, replaces, changes, expires_at_ms, .. } = edit;
+        let Remainder { current, since_ms, ref kept } = remainder;
+        let now_ms = now_ms.max(since_ms);
         let renewed_at = match current {
             Some(current) if current.expires_at_ms == expires_at_ms => current.renewed_at,
             Some(current) => timestamp.max(Timestamp(current.renewed_at.0.saturating_add(1))),
@@ -204,19 +216,31 @@ impl VersionSet {
                 delete.map(|delete| delete.timestamp).unwrap_or_default()
             }
         };
-        self.remove_hidden(current, dot);
-        self.change_cells(kind, changes, dot, timestamp.ms());
-        let base = current.and_then(|current| current.base);
-        let edits = std::mem::take(&mut self.edits);
-        self.siblings.retain(|sibling| base.is_some() && !edits.contains_key(&sibling.dot));
-        self.renewals.retain(|dot, _| base.is_some() && !edits.contains_key(dot));
-        if self.latest().is_some_and(|base| base.expires_at_ms != expires_at_ms) {
+
+        self.remove_hidden(&remainder, dot);
+        // The timestamp may be ahead of the clock, and the changes must expire with the key.
+        let time_ms = timestamp.ms().min(expires_at_ms.wrapping_sub(1));
+        self.change_cells(kind, changes, dot, since_ms..time_ms);
+
+        let has_base = current.is_some_and(|current| current.base.is_some());
+        let has_content =
+            has_base || self.counter.live().next().is_some() || self.element_count() != 0;
+        let stays = |dot: &Dot| {
+            has_content && kept.siblings.contains(dot) || has_base && !self.edits.contains_key(dot)
+        };
+        self.siblings.retain(|sibling| stays(&sibling.dot));
+        self.renewals.retain(|dot, _| stays(dot));
+        self.edits.retain(|dot, _| has_content && kept.siblings.contains(dot));
+        if has_base && self.latest_plain().is_some_and(|base| base.expires_at_ms != expires_at_ms) {
             self.renew(now_ms, expires_at_ms, renewed_at);
         }
+
         let mut sibling = Sibling { dot, timestamp, value: None, expires_at_ms: 0 };
-        if base.is_some() || self.counter.live().next().is_some() || self.element_count() != 0 {
-            (sibling.value, sibling.expires_at_ms) = (Some(Bytes::new()), expires_at_ms);
-            self.edits.insert(dot, current.map_or(now_ms, |current| current.created_ms).max(1));
+        if has_content {
+            sibling.value = Some(Bytes::new());
+            sibling.expires_at_ms = expires_at_ms;
+            let created_ms = current.map_or(now_ms, |current| current.created_ms.min(now_ms));
+            self.edits.insert(dot, created_ms.max(1));
             self.renewals.extend((renewed_at.0 != 0).then_some((dot, renewed_at)));
         }
         self.add_sibling(sibling);
@@ -253,67 +277,74 @@ impl VersionSet {
             .change_all(|_| true, |_, cell| cell.remove(dot, |entry| replaced.contains(entry.dot)));
     }
 
-    fn remove_hidden(&mut self, current: Option<Current>, dot: Dot) {
-        let is_hidden = |kind: Option<Kind>, time_ms: u64| {
-            current.is_none_or(|current| Some(current.kind) != kind || time_ms < current.since_ms)
+    pub(super) fn remainder(&self, edit: &Edit, now_ms: u64) -> Remainder {
+        if edit.replaces {
+            return Remainder { current: None, since_ms: 0, kept: Kept::default() };
+        }
+        let current = self.current(now_ms);
+        let since_ms = current.map_or_else(|| self.survivors(now_ms).since_ms, |it| it.since_ms);
+        let kept = match since_ms {
+            0 => Kept::default(),
+            _ => self.kept(since_ms, edit.settled_ms),
         };
-        self.counter.remove(dot, |entry| is_hidden(Some(Kind::String), entry.time_ms));
-        let lengths = self.elements.summary().lengths;
-        let has_hidden = |kind: Kind| lengths[kind as usize] != 0 && is_hidden(Some(kind), 0);
-        if Kind::COLLECTIONS.into_iter().any(has_hidden) {
+        Remainder { current: current.filter(|current| current.kind == edit.kind), since_ms, kept }
+    }
+
+    /// Returns whether an edit may remove elements that it does not name.
+    pub(super) fn may_remove_hidden(&self, remainder: &Remainder) -> bool {
+        let Summary { lengths, latest_ms, .. } = self.elements.summary();
+        let keeps_all_expired = remainder.kept.times_ms == (0..remainder.since_ms);
+        let has_removed = |kind: Kind| {
+            let is_current = remainder.current.is_some_and(|current| current.kind == kind);
+            let has_expired = latest_ms[kind as usize] < remainder.since_ms;
+            lengths[kind as usize] != 0 && !(keeps_all_expired && (is_current || has_expired))
+        };
+        Kind::COLLECTIONS.into_iter().any(has_removed)
+    }
+
+    pub(super) fn latest_plain(&self) -> Option<&Sibling> {
+        self.plain_siblings().max_by_key(|sibling| (sibling.timestamp, sibling.dot))
+    }
+
+    fn remove_hidden(&mut self, remainder: &Remainder, dot: Dot) {
+        let is_removed = |kind: Option<Kind>, time_ms: u64| {
+            let is_shown = |it: Current| Some(it.kind) == kind && it.since_ms <= time_ms;
+            !remainder.current.is_some_and(is_shown) && !remainder.kept.times_ms.contains(&time_ms)
+        };
+        self.counter.remove(dot, |entry| is_removed(Some(Kind::String), entry.time_ms));
+        if self.may_remove_hidden(remainder) {
             self.elements.change_all(
                 |_| true,
                 |name, cell| {
-                    cell.remove(dot, |entry| is_hidden(Kind::of_name(name), entry.time_ms))
+                    cell.remove(dot, |entry| is_removed(Kind::of_name(name), entry.time_ms))
                 },
             );
         }
     }
 
-    fn change_cells(&mut self, kind: Kind, changes: Vec<(Bytes, Change)>, dot: Dot, time_ms: u64) {
+    /// `life_ms` reaches from the key's latest expiry to the time of the changes.
+    fn change_cells(
+        &mut self,
+        kind: Kind,
+        changes: Vec<(Bytes, Change)>,
+        dot: Dot,
+        life_ms: Range<u64>,
+    ) {
         let (mut cells, mut position) = (Cells::new(), self.elements.summary().position_max);
         for (name, change) in changes {
             if kind == Kind::String {
                 assert!(matches!(change, Change::Add(_)), "a string is assigned by `write`");
-                self.counter.change(change, dot, time_ms, 0);
+                self.counter.change(change, dot, &life_ms, 0);
                 continue;
             }
             let name = kind.cell_name(&name);
             let mut cell = self.elements.get(&name);
             position = position.saturating_add(u64::from(kind == Kind::Hash));
-            cell.change(change, dot, time_ms, position);
+            cell.change(change, dot, &life_ms, position);
             let earlier = cells.insert(name.into(), cell);
             assert!(earlier.is_none(), "an edit changes an element once");
         }
         self.elements.replace(cells);
-    }
-
-    fn latest_plain(&self) -> Option<&Sibling> {
-        self.plain_siblings().max_by_key(|sibling| (sibling.timestamp, sibling.dot))
-    }
-
-    /// Returns the latest time at which the key has expired. A later change of the TTL overrides an earlier one,
-    /// unless its writer had created the key anew after that time.
-    fn latest_expiry(&self, writes: &[&Sibling], now_ms: u64) -> Option<u64> {
-        let is_overridden = |write: &Sibling| {
-            let mut later = writes.iter().filter(|other| self.ttl(write) < self.ttl(other));
-            later.any(|other| self.created_ms(other) < write.expires_at_ms)
-        };
-        let passed = writes.iter().filter(|write| (1..=now_ms).contains(&write.expires_at_ms));
-        passed.filter(|write| !is_overridden(write)).map(|write| write.expires_at_ms).max()
-    }
-
-    /// Returns when a sibling's TTL was set, and its expiry time. An edit passes on the TTL that it has found.
-    fn ttl(&self, sibling: &Sibling) -> (Timestamp, u64) {
-        let mut set_at = self.renewed_at(sibling.dot).unwrap_or_default();
-        if !self.edits.contains_key(&sibling.dot) {
-            set_at = set_at.max(sibling.timestamp);
-        }
-        (set_at, sibling.expires_at_ms)
-    }
-
-    fn created_ms(&self, sibling: &Sibling) -> u64 {
-        self.edits.get(&sibling.dot).copied().unwrap_or(sibling.timestamp.ms())
     }
 }
 

@@ -18,6 +18,8 @@ pub(crate) struct MergeChecker {
     time: u64,
     /// The number of times that all replicas were found equal.
     epoch: u32,
+    /// An epoch in which a read may miss an extension of the TTL, and thus the writes of earlier epochs.
+    expiry_epoch: Option<u32>,
     /// A replica may have lost the writes that only it had.
     pub(crate) loses_unreplicated: bool,
     /// A full replica may have purged a delete before another had seen it.
@@ -91,6 +93,12 @@ impl MergeChecker {
         self.epoch += 1;
     }
 
+    /// Like `converged`, when TTLs have ended that one replica may have extended.
+    pub(crate) fn expired(&mut self) {
+        self.converged();
+        self.expiry_epoch = Some(self.epoch);
+    }
+
     pub(crate) fn check(
         &self,
         read: RequestId,
@@ -106,7 +114,10 @@ impl MergeChecker {
                 removes.clone().any(|it| self.must_see(it, id) && self.must_see(read, it));
             let may_return = self.purges_early && self.requests[id].epoch == 0;
             let is_allowed = self.may_see(read, id) && (!is_undone || may_return);
+            let may_be_hidden = self.expiry_epoch == Some(self.requests[read].epoch)
+                && self.requests[id].epoch < self.requests[read].epoch;
             let is_required = self.must_see(read, id)
+                && !may_be_hidden
                 && !removes.any(|it| self.may_see(it, id) && self.may_see(read, it));
             let is_shown = match (effect, observed) {
                 (Effect::Add(amount), Observed::Sum(sum)) => sum as u64 & amount != 0,
@@ -183,6 +194,18 @@ mod tests {
             accepted(Effect::Add(1), Effect::Add(4), sums),
             [true, false, false, false, false]
         );
+    }
+
+    #[test]
+    fn a_renewed_element_may_be_hidden_only_until_the_replicas_converge() {
+        let mut checker = MergeChecker::default();
+        write(&mut checker, Reach::Quorum, Effect::Assign);
+        checker.expired();
+        let early = checker.begin(Reach::One);
+        checker.converged();
+        let late = checker.begin(Reach::One);
+        let accepted = [early, late].map(|read| checker.check(read, "e", Observed::Absent).is_ok());
+        assert_eq!(accepted, [true, false]);
     }
 
     #[test]

@@ -123,6 +123,7 @@ async fn check_further_faults(world: &Rc<World>) {
     keyspaces::eviction::check(world).await;
     keyspaces::warm_restart::check(world).await;
     keyspaces::merging_types::healed::check_partitions(world).await;
+    keyspaces::merging_types::expiry::check(world).await;
     keyspaces::regions::check(world).await;
 }
 

@@ -146,6 +146,9 @@ pub const VERSION_LIVE_COPIES: u32 = 6;
 /// The cluster version at which `SET`, `GET` and `BITOP` move large strings in pages.
 #[doc(hidden)]
 pub const VERSION_STRING_PAGES: u32 = 6;
+/// The cluster version at which multi-master keyspaces take transactions, keep expired content and index their pages.
+#[doc(hidden)]
+pub const VERSION_MERGING_TTLS: u32 = 6;
 /// The highest cluster version that this release supports.
 pub const VERSION_SUPPORTED: u32 = 6;
 

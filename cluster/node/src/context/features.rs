@@ -2,9 +2,9 @@
 
 use evenkeel_core::placement::catalog::{
     VERSION_BULK_WORK, VERSION_COMPACT, VERSION_FOLDS, VERSION_INHERITED_EVICTION,
-    VERSION_LARGE_VALUES, VERSION_NODE_INDEXES, VERSION_ONE_FAILURE, VERSION_RUNS,
-    VERSION_SAVE_TRAILER, VERSION_SETTINGS, VERSION_SLICED_READS, VERSION_STRING_PAGES,
-    VERSION_WARM_RESTARTS,
+    VERSION_LARGE_VALUES, VERSION_MERGING_TTLS, VERSION_NODE_INDEXES, VERSION_ONE_FAILURE,
+    VERSION_RUNS, VERSION_SAVE_TRAILER, VERSION_SETTINGS, VERSION_SLICED_READS,
+    VERSION_STRING_PAGES, VERSION_WARM_RESTARTS,
 };
 
 /// A feature that needs a cluster version.
@@ -38,6 +38,10 @@ pub(crate) enum Feature {
     LargeTransactions,
     /// A string can exceed `STRING_SIZE_MAX`, and a large value is dumped and restored in parts.
     LargeValues,
+    /// A write to an expired counter or collection of a multi-master keyspace keeps the old content hidden.
+    MergingExpiry,
+    /// The root of a large multi-master collection has an index of its pages.
+    MergingIndexes,
     /// The nodes of a collection's trees start with an index.
     NodeIndexes,
     /// Transactions publish in the order of their commits.
@@ -90,6 +94,7 @@ impl Feature {
             }
             Feature::InheritedEviction => VERSION_INHERITED_EVICTION,
             Feature::LargeValues => VERSION_LARGE_VALUES,
+            Feature::MergingExpiry | Feature::MergingIndexes => VERSION_MERGING_TTLS,
             Feature::NodeIndexes => VERSION_NODE_INDEXES,
             Feature::Runs => VERSION_RUNS,
             Feature::SaveTrailer => VERSION_SAVE_TRAILER,

@@ -7,7 +7,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use evenkeel_core::placement::catalog::{
-    Consistency, KeyspaceId, VERSION_MERGING_TYPES, VERSION_RENEWALS,
+    Consistency, KeyspaceId, VERSION_MERGING_TTLS, VERSION_MERGING_TYPES, VERSION_RENEWALS,
 };
 use evenkeel_core::placement::slots;
 use evenkeel_core::planted::PlantedBug;
@@ -101,6 +101,13 @@ pub(crate) fn needs_consensus(what: &str) -> Reply {
     ))
 }
 
+pub(super) fn needs_version(what: &str, version: u32) -> Reply {
+    ErrorKind::FailedPrecondition.reply(format_args!(
+        "{what} needs cluster version {version} in a multi-master keyspace: upgrade all nodes, and \
+         then run `evenkeel cluster upgrade`"
+    ))
+}
+
 /// Checks a key, and the value that is written to it.
 pub(super) fn check(key: &[u8], value_size: usize) -> Result<()> {
     if key.starts_with(RESERVED_PREFIX) {
@@ -152,24 +159,22 @@ impl MultiMaster {
             return None;
         }
         let has_plan = Plan::of(command).is_some();
-        if has_plan && VERSION_MERGING_TYPES <= self.placement.map().catalog().version() {
+        let version =
+            if command.has(CONDITIONAL) { VERSION_MERGING_TTLS } else { VERSION_MERGING_TYPES };
+        if has_plan && version <= self.placement.map().catalog().version() {
             return None;
         }
         let name = String::from_utf8_lossy(command.arguments.get(0).unwrap_or_default());
         let name = name.to_ascii_uppercase();
-        if has_plan {
-            return Some(ErrorKind::FailedPrecondition.reply(format_args!(
-                "{name} needs cluster version {VERSION_MERGING_TYPES} in a multi-master keyspace: \
-                 upgrade all nodes, and then run `evenkeel cluster upgrade`"
-            )));
-        }
         let options = match name.as_str() {
             "MSETEX" => " with NX or XX",
+            _ if has_plan && command.has(CONDITIONAL) => " with a condition",
             _ if command.has(CONDITIONAL) => " with a condition or GET",
-            "ZADD" => " with NX, XX, GT or LT",
+            "ZADD" if !has_plan => " with NX, XX, GT or LT",
             _ => "",
         };
-        Some(needs_consensus(&(name + options)))
+        let what = name + options;
+        Some(if has_plan { needs_version(&what, version) } else { needs_consensus(&what) })
     }
 
     /// Concurrent reads of a key could ask different replicas, and the later one return the older value.

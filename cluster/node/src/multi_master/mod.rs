@@ -9,6 +9,7 @@
 //! | `batches` | joins the small writes of a round |
 //! | `admission` | makes requests wait while many are in progress |
 //! | `layout` | the replicas of a shard, and which sets of them are quorums |
+//! | `transactions` | runs `MULTI` on one key |
 //! | `rpc` | sends requests to replicas, on this node or another |
 //! | `serve` | handles those requests |
 //! | `replica`, `shard` | this node's copy of a keyspace, and its state for each shard |
@@ -17,6 +18,7 @@
 //! | `anti_entropy` | makes two replicas equal |
 //! | `maintenance` | schedules anti-entropy and finishes moves |
 //! | `purge` | discards expired values and purges tombstones |
+//! | `unlisted` | the tombstones that are only on disk |
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -67,7 +69,9 @@ mod rpc;
 mod runs;
 mod serve;
 mod shard;
+mod transactions;
 mod typed;
+mod unlisted;
 mod versioned;
 
 /// Keys with this prefix hold a replica's own state.

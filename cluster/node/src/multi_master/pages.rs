@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use evenkeel_engine::version::VersionSet;
 use evenkeel_engine::version::typed::{PAGE_SIZE_MAX, Page};
+use evenkeel_wire::error::ErrorKind;
 use futures_util::future::try_join_all;
 
 use super::local_store::{KeyChange, LocalStore};
@@ -47,18 +48,22 @@ impl Pages {
         self.counts.borrow().get(&slot).copied().unwrap_or(0)
     }
 
-    /// Completes a root. Returns `None` if a page is missing or malformed.
+    /// Returns `None` if a page is missing, corrupt or malformed.
     pub(super) async fn read(
         store: &LocalStore,
         slot: u16,
-        root: VersionSet,
-    ) -> Result<Option<VersionSet>> {
+        ids: &[u64],
+    ) -> Result<Option<Vec<Page>>> {
         let mut pages = Vec::new();
-        for ids in root.page_ids().chunks(WINDOW) {
+        for ids in ids.chunks(WINDOW) {
             let reads = ids.iter().map(async |id| store.get(&page_key(slot, *id)).await);
-            pages.extend(try_join_all(reads).await?.into_iter().flatten().filter_map(Page::decode));
+            match try_join_all(reads).await {
+                Ok(values) => pages.extend(values.into_iter().flatten().filter_map(Page::decode)),
+                Err(error) if error.kind() == ErrorKind::ValueLost => return Ok(None),
+                Err(error) => return Err(error),
+            }
         }
-        Ok(root.with_pages(pages))
+        Ok(pages.iter().map(Page::id).eq(ids.iter().copied()).then_some(pages))
     }
 
     /// Writes or deletes a root, and replaces the pages `old_ids` by `pages`.

@@ -14,6 +14,7 @@ use std::rc::Rc;
 use bytes::Bytes;
 use evenkeel_core::consensus::ReplicaId;
 use evenkeel_core::placement::catalog::{Consistency, VERSION_REBALANCER};
+use evenkeel_core::placement::slots;
 use evenkeel_core::planted::PlantedBug;
 use evenkeel_core::probes::Probe;
 use evenkeel_engine::version::{Dot, VersionSet, VersionVector};
@@ -22,10 +23,12 @@ use evenkeel_wire::peer::multi_master::{Merge, Operation};
 
 use super::anti_entropy::{Pass, hashes};
 use super::layout::Layout;
-use super::replica::{Replica, into_rounds};
+use super::replica::{Locked, Replica, into_rounds};
+use super::shard::Shard;
 use super::{MultiMaster, RENEWAL_DELAY_MS_MAX, Result, encode_set, join_all};
 use crate::context::now;
 use crate::protocol_events::VersionEvent;
+use crate::storage::Hold;
 use crate::task::WriteClass;
 
 /// The margin covers two clocks that differ from the majority's time by the tolerated amount.
@@ -68,9 +71,13 @@ struct Round {
     replica: Rc<Replica>,
     layout: Layout,
     peers: Vec<ReplicaId>,
+    /// What the floors of all replicas contain.
+    stable: VersionVector,
+    /// A key is purged only if it has had no value since this time.
+    due_ms: u64,
 }
 
-/// Discards expired values until the keyspace is closed.
+/// Discards expired values, and shortens the lists of dead keys, until the keyspace is closed.
 pub(super) async fn discard_expired(node: Rc<MultiMaster>, replica: Rc<Replica>) {
     while replica.store.is_open() {
         let now_ms = node.now_ms();
@@ -88,7 +95,9 @@ pub(super) async fn discard_expired(node: Rc<MultiMaster>, replica: Rc<Replica>)
             discarded_count +=
                 join_all(keys.into_iter().map(&discard)).await.iter().flatten().count();
         }
-        if discarded_count < WINDOW {
+        if replica.unlist_dead(now_ms) {
+            runtime::yield_now().await;
+        } else if discarded_count < WINDOW {
             runtime::next_tick(node.heartbeats(2)).await;
         }
     }
@@ -108,6 +117,8 @@ impl Purger {
     /// Purges what a pass over a shard allows. The shard must not be moving.
     pub(super) async fn run(&self, layout: &Layout, pass: &Pass) -> Result<()> {
         let is_enough = self.has_reached_enough(layout, pass).await;
+        let shard = &self.replica.shards[usize::from(layout.shard.shard)];
+        shard.is_cut_off.set(!is_enough);
         let floors = pass.floors.values().filter(|_| is_enough).cloned();
         let Some(stable) = floors.reduce(|stable, floor| stable.meet(&floor)) else {
             return Ok(());
@@ -116,9 +127,10 @@ impl Purger {
             true => pass.began_ms,
             false => pass.began_ms.saturating_sub(PURGE_DELAY_MS),
         };
+        shard.settled_ms.set(due_ms);
         let (mut purged, mut awaited) = (Vec::new(), VersionVector::default());
         {
-            let dead = self.replica.shards[usize::from(layout.shard.shard)].dead.borrow();
+            let dead = shard.dead.borrow();
             for (entry, context) in
                 dead.range(..(due_ms + 1, Bytes::new())).take(EXAMINED_COUNT_MAX)
             {
@@ -138,6 +150,8 @@ impl Purger {
                 .copied()
                 .filter(|it| !self.node.context.is_self(*it))
                 .collect(),
+            stable: stable.clone(),
+            due_ms,
         });
         let purged = into_rounds(purged, |((_, key), _)| key);
         for window in purged.iter().flat_map(|some| some.chunks(WINDOW)) {
@@ -145,6 +159,7 @@ impl Purger {
                 window.iter().cloned().map(|(entry, it)| Rc::clone(&round).purge(entry, it));
             join_all(purges).await.into_iter().collect::<Result<()>>()?;
         }
+        awaited.join(&round.purge_all_unlisted().await?);
         if !self.short_of_space.borrow().contains(&layout.shard.shard) {
             awaited.join(&self.purge_resets(layout, stable).await?);
         }
@@ -279,14 +294,86 @@ impl Purger {
 }
 
 impl Round {
-    /// Purges a key unless it has changed. The peers are told, because anti-entropy would have to list
-    /// the key's whole hash slot to find the difference.
+    fn shard(&self) -> &Shard {
+        &self.replica.shards[usize::from(self.layout.shard.shard)]
+    }
+
+    /// Purges a listed key unless it has changed.
     async fn purge(self: Rc<Self>, entry: (u64, Bytes), context: VersionVector) -> Result<()> {
-        let (dead_from_ms, key) = &entry;
-        let shard = &self.replica.shards[usize::from(self.layout.shard.shard)];
-        let mut locked = self.replica.lock_root(key).await?;
-        if shard.dead.borrow().get(&entry) != Some(&context) || !self.node.is_current(&self.layout)
-        {
+        let locked = self.replica.lock_root(&entry.1).await?;
+        if self.shard().dead.borrow().get(&entry) != Some(&context) {
+            return Ok(());
+        }
+        self.remove(locked, &entry, context).await
+    }
+
+    /// Reads the hash slots that have unlisted keys. Returns the contexts of those that must wait.
+    async fn purge_all_unlisted(self: &Rc<Self>) -> Result<VersionVector> {
+        let mut awaited = VersionVector::default();
+        let mut keys = Vec::new();
+        let mut examined_count = 0;
+        let mut hold = Hold::default();
+        for slot in self.shard().unlisted.slots() {
+            let context = self.shard().unlisted.context_of(slot).unwrap_or_default();
+            if !self.is_stable(&context) {
+                self.shard().unlisted.note_wait(slot);
+                awaited.join(&context);
+            } else if examined_count < EXAMINED_COUNT_MAX {
+                self.shard().unlisted.note_read(slot);
+                keys.extend(self.replica.store.keys_in(slot, &mut hold).await?);
+            }
+            if WINDOW <= keys.len() {
+                examined_count += keys.len();
+                self.purge_unlisted_among(std::mem::take(&mut keys)).await?;
+            }
+        }
+
+        self.purge_unlisted_among(keys).await?;
+        Ok(awaited)
+    }
+
+    async fn purge_unlisted_among(self: &Rc<Self>, keys: Vec<Bytes>) -> Result<()> {
+        for window in into_rounds(keys, |key| key).iter().flat_map(|keys| keys.chunks(WINDOW)) {
+            let purges = window.iter().map(|key| Rc::clone(self).purge_unlisted(key.clone()));
+            join_all(purges).await.into_iter().collect::<Result<()>>()?;
+        }
+        Ok(())
+    }
+
+    async fn purge_unlisted(self: Rc<Self>, key: Bytes) -> Result<()> {
+        let locked = self.replica.lock_root(&key).await?;
+        let Some(dead_from_ms) = self.replica.dead_from_ms(&locked.versions) else {
+            return Ok(());
+        };
+        let entry = (dead_from_ms, key.clone());
+        if self.shard().dead.borrow().contains_key(&entry) {
+            return Ok(());
+        }
+
+        let context = self.shard().unlisted.context_of(slots::slot(&key));
+        match context.filter(|context| self.is_stable(context)) {
+            Some(context) if dead_from_ms <= self.due_ms => {
+                return self.remove(locked, &entry, context).await;
+            }
+            // The clock has gone back, so the key has a value again.
+            _ if self.node.now_ms() < dead_from_ms => locked.list_again(),
+            _ => (),
+        }
+        Ok(())
+    }
+
+    fn is_stable(&self, context: &VersionVector) -> bool {
+        self.stable.covers(context) && !PlantedBug::UnlistedNeverPurged.is_planted()
+    }
+
+    /// The peers are told, because anti-entropy would have to list the key's whole hash slot to find the difference.
+    async fn remove(
+        &self,
+        mut locked: Locked<'_>,
+        (dead_from_ms, key): &(u64, Bytes),
+        context: VersionVector,
+    ) -> Result<()> {
+        if !self.node.is_current(&self.layout) {
             return Ok(());
         }
         self.replica.emit(key, VersionEvent::Purged(&locked.versions));

@@ -25,6 +25,7 @@ use super::pages::{Pages, stored_apart};
 use super::shard::Shard;
 use super::{RESERVED_PREFIX, Result, digest, stable_hash};
 use crate::api::KeyspaceStatus;
+use crate::diagnostics::buggify::batch_limit;
 use crate::protocol_events::{ProtocolEvent, VersionEvent};
 use crate::storage::Hold;
 use crate::task::WriteClass;
@@ -38,6 +39,13 @@ const KEYS_PER_SLOT_MAX: usize = 4;
 pub(super) const HASH_BITS: u32 = 39;
 /// Number of keys that a scan reads before it lets other tasks run.
 const KEYS_PER_STEP: usize = 64;
+/// The listed keys without a value take at most one part in this many of the keyspace's memory.
+const LISTED_PARTS: usize = 4;
+/// The same while they cannot be purged, and their greatest number then.
+const CUT_OFF_LISTED_PARTS: usize = 16;
+const CUT_OFF_LISTED_COUNT_MAX: usize = 16 * 1024;
+/// Number of keys of a shard that leave the list at one time.
+const UNLISTED_PER_STEP: usize = 1024;
 
 #[derive(evenkeel_derive::Tables)]
 pub(super) struct Replica {
@@ -57,6 +65,8 @@ pub(super) struct Replica {
     /// Whether the shards' states have been read, so that keys can be served.
     pub(super) is_loaded: Cell<bool>,
     pub(super) has_tree: Cell<bool>,
+    /// The hash slot whose keys `load` is listing.
+    loading_slot: Cell<Option<u16>>,
 }
 
 /// A locked key and its versions.
@@ -112,6 +122,7 @@ impl Replica {
             expired: Cell::default(),
             is_loaded: Cell::default(),
             has_tree: Cell::default(),
+            loading_slot: Cell::default(),
         }
     }
 
@@ -127,6 +138,8 @@ impl Replica {
         let mut hold = Hold::default();
         for slot in (0..SLOT_COUNT).filter(is_used) {
             let _guard = self.guard(slot).await;
+            self.loading_slot.set(Some(slot));
+            self.shard_of(slot).unlisted.remove_all(slot);
             let (mut leaf, mut page_ids) = (0, BTreeSet::new());
             let all = self.store.all_keys_in(slot, &mut hold).await?;
             let (reserved, keys): (Vec<Bytes>, Vec<Bytes>) =
@@ -141,6 +154,7 @@ impl Replica {
             self.leaves.borrow_mut()[usize::from(slot)] = leaf;
             self.pages.sweep(&self.store, slot, &reserved, &page_ids).await?;
         }
+        self.loading_slot.set(None);
         self.has_tree.set(true);
         Ok(())
     }
@@ -148,13 +162,16 @@ impl Replica {
     pub(super) async fn lock<'a>(&'a self, key: &'a Bytes) -> Result<Locked<'a>> {
         let mut locked = self.lock_root(key).await?;
         if locked.versions.is_abridged() {
-            let root = std::mem::take(&mut locked.versions);
-            locked.versions = match Box::pin(Pages::read(&self.store, locked.slot, root)).await {
-                Ok(Some(whole)) => whole,
-                Err(error) if error.kind() != ErrorKind::ValueLost => return Err(error),
-                _ => Box::pin(self.discard_corrupt(locked.slot, key)).await?,
-            };
-            locked.page_ids = locked.versions.page_ids();
+            Box::pin(locked.complete_root()).await?;
+        }
+        Ok(locked)
+    }
+
+    /// Like `lock`, but leaves the pages unread if the root has an index; see `Locked::read_pages`.
+    pub(super) async fn lock_unread<'a>(&'a self, key: &'a Bytes) -> Result<Locked<'a>> {
+        let mut locked = self.lock_root(key).await?;
+        if locked.versions.is_abridged() && !locked.versions.open_index() {
+            Box::pin(locked.complete_root()).await?;
         }
         Ok(locked)
     }
@@ -204,7 +221,39 @@ impl Replica {
 
     pub(super) fn dead_count(&self, now_ms: u64) -> u64 {
         let count = |shard: &Shard| shard.dead.borrow().range(..(now_ms + 1, Bytes::new())).count();
-        self.shards.iter().map(count).sum::<usize>() as u64
+        self.shards.iter().map(|shard| count(shard) + shard.unlisted.count()).sum::<usize>() as u64
+    }
+
+    /// Takes some keys without a value off the lists that have too many. Returns whether more may follow.
+    pub(super) fn unlist_dead(&self, now_ms: u64) -> bool {
+        let capacity = self.store.ending_key_capacity();
+        let mut has_more = false;
+        for shard in &self.shards {
+            let count_max = match shard.is_cut_off.get() {
+                true => CUT_OFF_LISTED_COUNT_MAX.min(capacity / CUT_OFF_LISTED_PARTS),
+                false => capacity / LISTED_PARTS,
+            };
+            let count_max = batch_limit(count_max / self.shards.len(), "listed-tombstones");
+            let mut dead = shard.dead.borrow_mut();
+            if dead.len() <= count_max {
+                continue;
+            }
+
+            let excess = dead.range(..(now_ms + 1, Bytes::new())).skip(count_max);
+            let entries = excess.map(|(entry, _)| (slots::slot(&entry.1), entry.clone()));
+            let is_paused = |slot: u16| !shard.is_cut_off.get() && shard.unlisted.is_paused(slot);
+            let entries = entries
+                .filter(|(slot, _)| self.loading_slot.get() != Some(*slot) && !is_paused(*slot));
+            let entries: Vec<_> = entries.take(UNLISTED_PER_STEP).collect();
+            has_more |= entries.len() == UNLISTED_PER_STEP;
+
+            for (slot, entry) in entries {
+                shard.unlisted.add(slot, &dead.remove(&entry).expect("the key is listed"));
+                shard.with_resets.borrow_mut().remove(&entry.1);
+                self.store.count_ending_key(&entry.1, false);
+            }
+        }
+        has_more
     }
 
     /// Returns up to `count` keys that hold an expired value.
@@ -216,6 +265,15 @@ impl Replica {
     /// Returns the keys of a hash slot that have a value.
     pub(super) async fn live_keys_in(&self, slot: u16, now_ms: u64) -> Result<Vec<Bytes>> {
         let mut keys = BTreeSet::from_iter(self.store.keys_in(slot, &mut Hold::default()).await?);
+        if self.shard_of(slot).unlisted.count_in(slot) != 0 {
+            for key in keys.clone() {
+                let versions = self.lock_root(&key).await?.versions;
+                let is_purged = versions.siblings().is_empty();
+                if is_purged || self.dead_from_ms(&versions).is_some_and(|ms| ms <= now_ms) {
+                    keys.remove(&key);
+                }
+            }
+        }
         let dead = self.shard_of(slot).dead.borrow();
         dead.range(..(now_ms + 1, Bytes::new())).for_each(|((_, key), _)| _ = keys.remove(key));
         Ok(keys.into_iter().collect())
@@ -227,7 +285,8 @@ impl Replica {
             self.shards.iter().filter(|it| it.state_slot() == slot && it.is_in(&self.store));
         let dead = self.shard_of(slot).dead.borrow();
         let dead = dead.range(..(now_ms + 1, Bytes::new()));
-        let dead_count = dead.filter(|((_, key), _)| slots::slot(key) == slot).count();
+        let dead_count = dead.filter(|((_, key), _)| slots::slot(key) == slot).count()
+            + self.shard_of(slot).unlisted.count_in(slot);
         self.store
             .len_in(slot)
             .saturating_sub(states.count() + self.pages.count_in(slot) + dead_count)
@@ -244,7 +303,8 @@ impl Replica {
     /// Turns the status of the store into that of the clients' keys.
     pub(super) fn report(&self, now_ms: u64, status: &mut KeyspaceStatus) {
         let internal = self.shards.iter().filter(|shard| shard.is_in(&self.store)).count() as u64;
-        let ending: usize = self.shards.iter().map(|shard| shard.dead.borrow().len()).sum();
+        let ending_count = |shard: &Shard| shard.dead.borrow().len() + shard.unlisted.count();
+        let ending: usize = self.shards.iter().map(ending_count).sum();
         let dead = self.dead_count(now_ms);
         status.keys = status.keys.saturating_sub(internal + self.pages.count() as u64 + dead);
         status.volatile_keys = ending as u64 - dead;
@@ -315,10 +375,11 @@ impl Replica {
 
     fn track_death(&self, slot: u16, key: &Bytes, old: &VersionSet, new: &VersionSet) {
         let mut dead = self.shard_of(slot).dead.borrow_mut();
-        if let Some(ms) = self.dead_from_ms(old)
-            && dead.remove(&(ms, key.clone())).is_some()
-        {
-            self.store.count_ending_key(key, false);
+        if let Some(ms) = self.dead_from_ms(old) {
+            match dead.remove(&(ms, key.clone())) {
+                Some(_) => self.store.count_ending_key(key, false),
+                None => self.shard_of(slot).unlisted.remove_one(slot),
+            }
         }
         if let Some(ms) = self.dead_from_ms(new)
             && dead.insert((ms, Bytes::copy_from_slice(key)), new.context().clone()).is_none()
@@ -340,6 +401,25 @@ impl Replica {
 }
 
 impl Locked<'_> {
+    /// Reads some pages into copies of the key's versions. Fails if one is corrupt, and discards the key.
+    pub(super) async fn read_pages(
+        &self,
+        ids: Vec<u64>,
+        copies: &mut [&mut VersionSet],
+    ) -> Result<()> {
+        if ids.is_empty() {
+            return Ok(());
+        }
+        let Some(pages) = Box::pin(Pages::read(&self.replica.store, self.slot, &ids)).await? else {
+            Box::pin(self.replica.discard_corrupt(self.slot, self.key)).await?;
+            return Err(ErrorKind::TryAgain.error("a replica has discarded a corrupt key"));
+        };
+        for copy in copies {
+            copy.fill(&pages);
+        }
+        Ok(())
+    }
+
     /// Replaces the key's versions durably. A set without siblings removes the key. `class` applies
     /// if the set adds a value.
     pub(super) async fn store(&mut self, new: VersionSet, class: WriteClass) -> Result<()> {
@@ -347,8 +427,11 @@ impl Locked<'_> {
         let change = digest(key, &self.versions) ^ digest(key, &new);
         if change != 0 {
             let (floor, pages) = (replica.shard_of(slot).floor(), stored_apart(&new));
-            let encoded =
-                if pages.is_empty() { new.encode(&floor) } else { new.root().encode(&floor) };
+            let encoded = match pages {
+                [] => new.encode(&floor),
+                _ if replica.store.has_indexes() => new.indexed_root().encode(&floor),
+                _ => new.root().encode(&floor),
+            };
             let class = self.reclaiming_class(&new, encoded.len()).unwrap_or(class);
             let value = (!new.siblings().is_empty()).then_some(encoded);
             if pages.is_empty() && self.page_ids.is_empty() {
@@ -367,8 +450,24 @@ impl Locked<'_> {
         Ok(())
     }
 
+    /// Moves an unlisted key back to its shard's list.
+    pub(super) fn list_again(&self) {
+        self.replica.track_death(self.slot, self.key, &self.versions, &self.versions);
+    }
+
     pub(super) async fn remove(&mut self) -> Result<()> {
         self.store(VersionSet::default(), WriteClass::Delete).await
+    }
+
+    async fn complete_root(&mut self) -> Result<()> {
+        let pages = Pages::read(&self.replica.store, self.slot, &self.page_ids).await?;
+        let root = std::mem::take(&mut self.versions);
+        self.versions = match pages.and_then(|pages| root.with_pages(pages)) {
+            Some(whole) => whole,
+            None => self.replica.discard_corrupt(self.slot, self.key).await?,
+        };
+        self.page_ids = self.versions.page_ids();
+        Ok(())
     }
 
     /// Returns the class of a write of `size` bytes, unless it adds or renews a value.

@@ -200,8 +200,12 @@ impl MultiMaster {
         if let (Some(ms), []) = (was_dead_from_ms, locked.versions.siblings()) {
             self.count_purged(replica, ms);
         }
-        let is_newer = received.is_some_and(|it| it != digest(&merge.key, &locked.versions));
-        Ok(if is_newer { encode_set(&locked.versions) } else { Bytes::new() })
+        if received.is_none_or(|it| it == digest(&merge.key, &locked.versions)) {
+            return Ok(Bytes::new());
+        }
+        let mut newer = locked.versions.clone();
+        locked.read_pages(newer.unread_pages(), &mut [&mut newer]).await?;
+        Ok(encode_set(&newer))
     }
 }
 

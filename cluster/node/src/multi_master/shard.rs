@@ -20,6 +20,7 @@ use tokio::sync::Mutex;
 
 use super::layout::Layout;
 use super::local_store::LocalStore;
+use super::unlisted::Unlisted;
 use super::{RESERVED_PREFIX, Result};
 use crate::task::WriteClass;
 
@@ -53,6 +54,12 @@ pub(super) struct Shard {
     next_ticket: Cell<u64>,
     /// The keys that will have no value from some time on, with their causal contexts.
     pub(super) dead: RefCell<BTreeMap<(u64, Bytes), VersionVector>>,
+    /// The keys without a value that `dead` omits.
+    pub(super) unlisted: Unlisted,
+    /// Whether the last pass of anti-entropy has reached too few replicas for a purge.
+    pub(super) is_cut_off: Cell<bool>,
+    /// The replica has every extension of a TTL that ended until this time, in Unix milliseconds.
+    pub(super) settled_ms: Cell<u64>,
     /// The keys that have a value, and resets to purge.
     pub(super) with_resets: RefCell<BTreeSet<Bytes>>,
 }
@@ -103,6 +110,9 @@ impl Shard {
             writes: RefCell::default(),
             next_ticket: Cell::default(),
             dead: RefCell::default(),
+            unlisted: Unlisted::default(),
+            is_cut_off: Cell::default(),
+            settled_ms: Cell::default(),
             with_resets: RefCell::default(),
         }
     }

@@ -281,7 +281,9 @@ impl Node {
                 .dispatcher
                 .transaction(id, transaction, order)
                 .unwrap_or_else(Execution::Done),
-            Some(Route::MultiMaster(_)) => Execution::Done(needs_consensus("a transaction")),
+            Some(Route::MultiMaster(id)) => {
+                self.multi_master.execute_transaction(id, transaction, order)
+            }
             None => Execution::Done(unknown_keyspace(keyspace.into())),
         }
     }

@@ -19,6 +19,7 @@ use crate::simulation::World;
 use crate::workloads::named::{NamedClient, PREFIX};
 use crate::workloads::push_session::PushSession;
 
+pub(crate) mod expiry;
 pub(crate) mod healed;
 
 const KEYSPACE: u8 = 201;

@@ -1,5 +1,6 @@
 //! TTLs in multi-master keyspaces.
 
+use super::types::ask;
 use super::{FAR_FUTURE_MS, bulk, connect, create, figure, vget};
 use crate::backup_keyspaces::ok;
 use crate::binary::{TempDir, incompressible};
@@ -54,4 +55,40 @@ fn expired_values_free_their_space_and_are_not_counted_while_a_replica_is_down()
         client.ask("CLUSTER GETKEYSINSLOT 15495 99"),
         Reply::Array(vec![bulk("{a}lasting")])
     );
+}
+
+#[test]
+#[ignore = "ci"]
+fn a_renewed_key_keeps_its_content_and_expired_counters_do_not_fill_a_cut_off_replica() {
+    const COUNT: u64 = 20_000;
+    let temp = TempDir::new();
+    let cluster = ProxiedCluster::start(&temp.path);
+    create(cluster.port_of(1), "shop --shards 2 --memory-max 4MiB");
+    let mut all = connect(cluster.port_of(1), "shop", "all");
+    let [mut renewing, mut late] = [1, 2].map(|node| connect(cluster.port_of(node), "shop", "one"));
+    ok(&mut all, "SET base 10");
+    assert_eq!(ask(&mut all, "HSET cart apples 1; INCRBY points 10"), "1; 10");
+    assert_eq!(ask(&mut all, "EXPIRE cart 5; EXPIRE points 5; EXPIRE base 5"), "1; 1; 1");
+
+    cluster.partition();
+    let extensions = ask(&mut renewing, "EXPIRE cart 900; EXPIRE points 900; EXPIRE base 900");
+    assert_eq!(extensions, "1; 1; 1");
+    for first in (0..COUNT).step_by(200) {
+        let limit = |number| [format!("INCR {number:064}"), format!("PEXPIRE {number:064} 50 NX")];
+        let replies = late.ask_all((first..first + 200).flat_map(limit));
+        assert_eq!(replies, vec![Reply::Integer(1); 400]);
+    }
+    wait_until("the keys have expired", || {
+        figure(&mut late, "multi_master_tombstones") == COUNT + 3
+    });
+    assert_eq!(ask(&mut late, "HSET cart bread 1; INCR points; INCR base"), "1; 1; 1");
+    assert!(ask(&mut late, "INFO keyspace").contains("keys=3,expires=0,"));
+
+    cluster.heal();
+    wait_until("the extensions have arrived", || {
+        ask(&mut late, "HKEYS cart; GET points; GET base") == "apples bread; 11; 11"
+    });
+    assert!(matches!(late.ask("TTL cart"), Reply::Integer(700..=900)));
+    wait_until("the counters are purged", || figure(&mut late, "multi_master_tombstones") == 0);
+    assert_eq!(ask(&mut all, "DBSIZE"), "3");
 }

@@ -13,7 +13,7 @@ fn fields(numbers: Range<usize>) -> String {
 }
 
 /// Sends commands that are separated by semicolons as one pipeline, and joins the replies likewise.
-fn ask(client: &mut Resp, commands: &str) -> String {
+pub(super) fn ask(client: &mut Resp, commands: &str) -> String {
     let replies = client.ask_all(commands.split("; ").map(str::to_owned));
     Vec::from_iter(replies.into_iter().map(words)).join("; ")
 }
@@ -62,6 +62,7 @@ pub(super) fn check_ttls_and_refusals(client: &mut Resp) {
     assert_eq!(ask(client, "INCRBY hits 104"), "105");
     assert_eq!(ask(client, "MGET hits login; SCAN 0 TYPE hash COUNT 1000"), "105 Null; 0 login");
 
+    check_transactions(client);
     for command in ["LPUSH l a", "HSETNX login b 1", "ZADD z NX 1 a", "SINTER a b", "XADD x * a 1"]
     {
         assert_error(client, command, &["needs consensus"]);
@@ -72,6 +73,33 @@ pub(super) fn check_ttls_and_refusals(client: &mut Resp) {
     assert_error(client, "INCRBYFLOAT hits 1e30", &["1e19"]);
     assert_error(client, &format!("HSET login b {}", "v".repeat(200_000)), &["122880"]);
     assert_eq!(ask(client, "GET hits; HLEN login; DEL hits login"), "105; 1; 2");
+}
+
+fn check_transactions(client: &mut Resp) {
+    let mut exec = |commands: &str| {
+        let replies = ask(client, &format!("MULTI; {commands}; EXEC"));
+        replies.rsplit("; ").next().unwrap().to_owned()
+    };
+    assert_eq!(exec("INCR limit; EXPIRE limit 500 NX"), "1 1");
+    let reply = exec("INCR limit; ECHO a; EXPIRE limit 900 NX; HLEN limit");
+    assert!(reply.starts_with("2 a 0 ") && reply.contains("WRONGTYPE"), "{reply}");
+    let reply = exec("SET note a; EXPIRE note 500 XX; EXPIRE note 500 LT; GET note");
+    assert!(reply.ends_with(" 0 1 a"), "{reply}");
+    for (commands, expected) in [
+        ("INCR limit; INCR other", "a transaction on several keys needs consensus"),
+        ("INCR limit; APPEND limit 0", "APPEND needs consensus"),
+        ("SET limit 0 NX; INCR limit", "SET with a condition or GET needs consensus"),
+        (&["INCR limit"; 16_385].join("; "), "at most 16384"),
+    ] {
+        let reply = exec(commands);
+        assert!(reply.contains(expected), "{reply}");
+    }
+
+    assert_eq!(ask(client, "GET limit; EXISTS other"), "2; 0");
+    assert!(matches!(client.ask("TTL limit"), Reply::Integer(400..=500)));
+    assert_eq!(ask(client, "EXPIRE note 100 GT; EXPIRE note 900 GT"), "0; 1");
+    assert_eq!(client.ask("EXPIRE note 100 NX"), Reply::Integer(0));
+    assert_eq!(client.ask("DEL limit note"), Reply::Integer(2));
 }
 
 #[test]

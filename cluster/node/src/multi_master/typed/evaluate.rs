@@ -24,6 +24,7 @@ use crate::command::number::{ONE, parse_fixed};
 use crate::context::TtlSettings;
 use crate::evaluation::{Chunking, Done, Seen, View};
 use crate::multi_master::commands::check;
+use crate::multi_master::replica::Locked;
 use crate::multi_master::{Result, is_deleted};
 use crate::types::collection;
 use crate::types::detached::{DetachedEntry, DetachedValue};
@@ -32,6 +33,8 @@ use crate::types::detached::{DetachedEntry, DetachedValue};
 const RESULT_MAX: u128 = 10_u128.pow(19) * ONE as u128;
 /// The index of the offset among the arguments of `RESTOREPART`.
 const OFFSET_INDEX: usize = 3;
+/// An upper bound on the bytes that a changed element takes besides its name and its value.
+const ENTRY_OVERHEAD_MAX: usize = 64;
 
 /// Evaluates commands on the versions of one key.
 pub(super) struct Evaluator<'a> {
@@ -41,6 +44,8 @@ pub(super) struct Evaluator<'a> {
     pub(super) ttls: TtlSettings,
     /// A write may not grow the elements beyond this many bytes.
     pub(super) size_max: usize,
+    /// See `Edit::settled_ms`.
+    pub(super) settled_ms: u64,
     pub(super) last_projection: &'a LastProjection,
 }
 
@@ -58,11 +63,41 @@ struct KeyView<'a> {
 }
 
 impl Evaluator<'_> {
-    pub(super) fn evaluate(
-        &self,
+    /// Like `evaluate`, but reads the pages that it and `apply` need. They also go into `earlier`, the state from which
+    /// the delta is computed. The inner error is that of the command.
+    pub(super) async fn evaluate_stored(
+        &mut self,
+        locked: &Locked<'_>,
+        earlier: &mut VersionSet,
         command: &Invocation<'_>,
         plan: Plan,
-    ) -> Result<(Reply, Option<Mutation>)> {
+    ) -> Result<Result<(Reply, Option<Mutation>)>> {
+        if !self.versions.has_unread_pages() {
+            return Ok(self.evaluate(command, plan));
+        }
+
+        let read = match (self.versions.current(self.now_ms), plan.scope) {
+            (None, _) | (_, Scope::None) => Vec::new(),
+            (Some(current), Scope::Length) => self.versions.pages_to_count(&current),
+            (Some(current), Scope::Named { first, step }) => {
+                let names = command.arguments.iter().skip(first).step_by(step);
+                self.versions.pages_to_read(current.kind, names)
+            }
+            (Some(_), Scope::All) => self.versions.unread_pages(),
+        };
+        locked.read_pages(read, &mut [&mut self.versions, earlier]).await?;
+        let result = self.evaluate(command, plan);
+
+        let changed = match &result {
+            Ok((_, Some(Mutation::Edit(edit)))) => self.versions.pages_to_edit(edit, self.now_ms),
+            Ok((_, Some(Mutation::Replace(_)))) => self.versions.unread_pages(),
+            Ok((_, None)) | Err(_) => Vec::new(),
+        };
+        locked.read_pages(changed, &mut [&mut self.versions, earlier]).await?;
+        Ok(result)
+    }
+
+    fn evaluate(&self, command: &Invocation<'_>, plan: Plan) -> Result<(Reply, Option<Mutation>)> {
         let current = self.versions.current(self.now_ms);
         // `ZUNION` and its like also read a set.
         let wanted = command.row.kind.and_then(merging_kind).filter(|_| plan.scope != Scope::All);
@@ -119,6 +154,11 @@ impl Evaluator<'_> {
         timestamp: Timestamp,
     ) -> Result<Reply> {
         let edit = match mutation {
+            // An edit would pass the TTL on to a concurrent `SET`.
+            Mutation::Edit(edit) if effect == Effect::Renew && self.versions.is_plain() => {
+                self.versions.renew(self.now_ms, edit.expires_at_ms, timestamp);
+                return Ok(reply);
+            }
             Mutation::Edit(edit) => edit,
             Mutation::Replace(entry) => {
                 let expires_at_ms = entry.as_ref().map_or(0, |entry| entry.expires_at_ms);
@@ -168,7 +208,8 @@ impl Evaluator<'_> {
             // The projection was absent if it had none of the named elements.
             (_, Some(current)) => current.expires_at_ms,
         };
-        let mut edit = Edit { kind, replaces, changes: Vec::new(), expires_at_ms };
+        let settled_ms = self.settled_ms;
+        let mut edit = Edit { kind, replaces, changes: Vec::new(), expires_at_ms, settled_ms };
         if effect == Effect::Renew {
             return Ok(edit);
         }
@@ -189,6 +230,12 @@ impl Evaluator<'_> {
             }
         }
         edit.changes.extend(old_texts.into_keys().map(|name| (name, Change::Remove)));
+
+        // Expired content gives way before a write is refused for its size.
+        let growth: usize = edit.changes.iter().map(growth_max).sum();
+        if self.size_max < self.versions.elements_size() + growth {
+            edit.settled_ms = u64::MAX;
+        }
         Ok(edit)
     }
 
@@ -233,6 +280,11 @@ pub(super) fn too_large(size: usize, size_max: usize) -> RequestError {
         "the collection would take {size} bytes or more, at most {size_max} are allowed in this \
          multi-master keyspace: divide it among several keys"
     ))
+}
+
+fn growth_max((name, change): &(Bytes, Change)) -> usize {
+    let value_size = if let Change::Assign(value) = change { value.len() } else { 0 };
+    name.len() + value_size + ENTRY_OVERHEAD_MAX
 }
 
 fn kind_of(value_type: ValueType) -> Result<Kind> {

@@ -44,7 +44,9 @@ pub(super) enum Effect {
 impl Plan {
     /// Returns `None` if the command needs consensus, or does not have exactly one key.
     pub(in crate::multi_master) fn of(command: &Invocation<'_>) -> Option<Plan> {
-        if command.has(CONDITIONAL) || command.keys().count() != 1 {
+        // The options of `EXPIRE` are judged by the versions that were read. Others would promise exclusion.
+        let is_conditional = command.has(CONDITIONAL) && !command.has(CHANGES_TTL);
+        if is_conditional || command.keys().count() != 1 {
             return None;
         }
         let each = Scope::Named { first: AFTER_KEY, step: 1 };

@@ -11,12 +11,13 @@ use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::peer::multi_master::{Evaluate, Evaluated};
 use evenkeel_wire::reply::Reply;
 
-use super::evaluate::Evaluator;
+use super::evaluate::{Evaluator, Mutation};
 use super::plan::{Plan, Scope};
 use crate::api::keyspace_limits::{
     MULTI_MASTER_COLLECTION_SIZE_MAX, MULTI_MASTER_RESTORED_SIZE_MAX,
 };
-use crate::command::{Invocation, OwnedInvocation};
+use crate::command::OwnedInvocation;
+use crate::context::Feature;
 use crate::diagnostics::buggify::batch_limit;
 use crate::encoding;
 use crate::evaluation::REPLY_SIZE_MAX;
@@ -63,7 +64,7 @@ impl Received {
     }
 
     /// Locks a key, and returns it with the result of merging `all`. Returns `None` if the replica lacks a write
-    /// that precedes a delta.
+    /// that precedes a delta. Both may have unread pages.
     pub(in crate::multi_master) async fn lock_and_merge<'a>(
         all: &[Received],
         replica: &'a Replica,
@@ -71,14 +72,29 @@ impl Received {
     ) -> Result<Option<(Locked<'a>, VersionSet)>> {
         let mut pauses_ms = GAP_PAUSES_MS.into_iter();
         loop {
-            let locked = replica.lock(key).await?;
+            let locked = replica.lock_unread(key).await?;
             let mut versions = locked.versions.clone();
-            if all.iter().all(|received| received.merge_into(&mut versions)) {
+            let mut is_merged = true;
+            for received in all {
+                if versions.has_unread_pages() {
+                    locked.read_pages(received.pages_in(&versions), &mut [&mut versions]).await?;
+                }
+                is_merged = is_merged && received.merge_into(&mut versions);
+            }
+            if is_merged {
                 return Ok(Some((locked, versions)));
             }
             drop((locked, versions));
             let Some(pause_ms) = pauses_ms.next() else { return Ok(None) };
             runtime::sleep(Duration::from_millis(pause_ms)).await;
+        }
+    }
+
+    /// Returns the unread pages that a merge into `versions` needs.
+    fn pages_in(&self, versions: &VersionSet) -> Vec<u64> {
+        match self {
+            Received::Whole(_) => versions.unread_pages(),
+            Received::Delta(delta) => versions.pages_to_merge(delta),
         }
     }
 
@@ -115,7 +131,7 @@ impl MultiMaster {
         };
         let plans: Vec<Plan> = commands.iter().map(plan_of).collect::<Result<_>>()?;
         let seen: Vec<Received> = seen.iter().map(Received::decode).collect::<Result<_>>()?;
-        let Some((mut locked, merged)) = Received::lock_and_merge(&seen, replica, &key).await?
+        let Some((mut locked, mut merged)) = Received::lock_and_merge(&seen, replica, &key).await?
         else {
             return Ok(Evaluated { is_behind: true, ..Evaluated::default() });
         };
@@ -128,6 +144,7 @@ impl MultiMaster {
             now_ms: self.now_ms(),
             ttls: self.ttls(replica.id),
             size_max: collection_size_max(layout),
+            settled_ms: self.settled_ms(shard),
             last_projection: &self.last_projection,
         };
         let (mut result, mut projected_count, mut replies_size) = (Evaluated::default(), 0, 0);
@@ -139,7 +156,17 @@ impl MultiMaster {
             if plan.scope == Scope::All {
                 projected_count += evaluator.versions.element_count();
             }
-            let reply = self.run_command(replica, &ticket, &mut evaluator, &command, plan).await?;
+            let reply = match evaluator
+                .evaluate_stored(&locked, &mut merged, &command, plan)
+                .await?
+            {
+                Ok((reply, Some(mutation))) => {
+                    self.apply_command(replica, &ticket, &mut evaluator, (reply, mutation), plan)
+                        .await?
+                }
+                Ok((reply, None)) => reply,
+                Err(error) => error.into(),
+            };
             let reply = encoding::reply::encode_shared(&reply);
             replies_size += reply.len();
             result.replies.push(reply);
@@ -164,20 +191,22 @@ impl MultiMaster {
         Ok(result)
     }
 
+    /// A node of an earlier release would show hidden content if its clock is behind.
+    fn settled_ms(&self, shard: &Shard) -> u64 {
+        let keeps_expired = self.context.supports(Feature::MergingExpiry)
+            && !PlantedBug::WriteRemovesExpired.is_planted();
+        if keeps_expired { shard.settled_ms.get() } else { u64::MAX }
+    }
+
     /// An error of the command itself is its reply.
-    async fn run_command(
+    async fn apply_command(
         &self,
         replica: &Replica,
         ticket: &Ticket<'_>,
         evaluator: &mut Evaluator<'_>,
-        command: &Invocation<'_>,
+        result: (Reply, Mutation),
         plan: Plan,
     ) -> Result<Reply> {
-        let result = match evaluator.evaluate(command, plan) {
-            Ok((reply, Some(mutation))) => (reply, mutation),
-            Ok((reply, None)) => return Ok(reply),
-            Err(error) => return Ok(error.into()),
-        };
         let dot = ticket.next_dot(&replica.store).await?;
         let latest = evaluator.versions.latest().map(|sibling| sibling.timestamp);
         let timestamp = self.clock.borrow_mut().tick(evaluator.now_ms, latest.unwrap_or_default());

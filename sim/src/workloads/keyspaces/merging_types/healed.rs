@@ -26,6 +26,36 @@ const WRITES_PER_PARTITION: usize = 90;
 const GROUPS: Range<u64> = 10_000..10_002;
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
+/// All nodes are cut off from each other.
+pub(super) struct Partition<'a>(&'a World);
+
+impl<'a> Partition<'a> {
+    pub(super) fn begin(world: &'a World) -> Partition<'a> {
+        world.note("all nodes are cut off from each other");
+        for (from, to) in Partition::links(world) {
+            network::block(world.id(from), world.id(to));
+        }
+        Partition(world)
+    }
+
+    pub(super) fn end(self, random: &mut Random) {
+        let Partition(world) = self;
+        for (from, to) in Partition::links(world) {
+            // Otherwise the messages only arrive late.
+            if random.below(4) == 0 {
+                network::reset(world.id(from), world.id(to));
+            }
+            network::unblock(world.id(from), world.id(to));
+        }
+    }
+
+    fn links(world: &World) -> impl Iterator<Item = (NodeIndex, NodeIndex)> {
+        let count = world.hosts.len();
+        let pairs = (0..count).flat_map(move |from| (0..count).map(move |to| (from, to)));
+        pairs.filter(|(from, to)| from != to)
+    }
+}
+
 /// Checks the keys of the clients, which must have stopped.
 pub(crate) async fn check_convergence(simulation: &World) {
     let end = simulated::now_ns() / GROUP_NS + 1;
@@ -47,7 +77,7 @@ pub(crate) async fn check_partitions(simulation: &World) {
     }
 }
 
-async fn run<F>(world: &World, work: impl Fn() -> F + Send + Sync + 'static)
+pub(super) async fn run<F>(world: &World, work: impl Fn() -> F + Send + Sync + 'static)
 where
     F: Future<Output = bool> + 'static,
 {
@@ -62,12 +92,7 @@ async fn write_in_partition(world: &World, round: usize) -> Result<(), String> {
     for node in replicas(world).await {
         sessions.push((node, connect(world, node).await));
     }
-    let ids = Vec::from_iter((0..world.hosts.len()).map(|node| world.id(node)));
-    let links = || {
-        ids.iter().flat_map(|from| ids.iter().map(move |to| (*from, *to))).filter(|it| it.0 != it.1)
-    };
-    world.note("all nodes are cut off from each other");
-    links().for_each(|(from, to)| network::block(from, to));
+    let partition = Partition::begin(world);
     let mut random = Random::new(world.plan.seed, &format!("partition {round}"));
     for _ in 0..WRITES_PER_PARTITION {
         let side = random.below(sessions.len() as u64) as usize;
@@ -81,18 +106,12 @@ async fn write_in_partition(world: &World, round: usize) -> Result<(), String> {
             return Err(format!("{} replies {} by itself", host_name(*node), describe(&reply)));
         }
     }
-    for (from, to) in links() {
-        // Otherwise the messages only arrive late.
-        if random.below(4) == 0 {
-            network::reset(from, to);
-        }
-        network::unblock(from, to);
-    }
+    partition.end(&mut random);
     Ok(())
 }
 
 /// Waits until all nodes have the same keys, and checks those.
-async fn converge(world: &World, groups: Range<u64>) -> bool {
+pub(super) async fn converge(world: &World, groups: Range<u64>) -> bool {
     loop {
         let mut states = Vec::new();
         for node in 0..world.hosts.len() {
@@ -131,7 +150,7 @@ async fn read_all(world: &World, node: NodeIndex, groups: Range<u64>) -> Option<
     Some(replies)
 }
 
-async fn connect(world: &World, node: NodeIndex) -> PushSession {
+pub(super) async fn connect(world: &World, node: NodeIndex) -> PushSession {
     loop {
         if let Some(mut session) = PushSession::connect(world, node, &[]).await
             && select(world, &mut session).await.is_some()
@@ -143,7 +162,7 @@ async fn connect(world: &World, node: NodeIndex) -> PushSession {
 }
 
 /// Returns the replicas of the keyspace's shard, once all nodes agree that it is not moving.
-async fn replicas(world: &World) -> Vec<NodeIndex> {
+pub(super) async fn replicas(world: &World) -> Vec<NodeIndex> {
     loop {
         let keyspaces = zones::running(world).flat_map(|node| node.keyspaces());
         let shards =
