@@ -1,4 +1,4 @@
-about: A replica is cut off with more tombstones than it lists in memory, and purges them all after healing.
+about: A cut-off replica has more tombstones than it lists in memory, and purges them after healing.
 nodes: 3
 lasts: 5s
 clients: 1

@@ -47,10 +47,10 @@ listen:
   # Address to listen on for Sentinel clients, which it sends to `redis` of a node that is ready. It
   # has the TLS and firewall settings of `resp`. null turns it off.
   sentinel: null
-  # The host and port by which Sentinel names `redis` and `sentinel` of this node, if clients reach
-  # them through NAT or a mapped port. null means the port that it listens on, and the host of
-  # `announce_redis` or else of its client address.
+  # The host and port by which Sentinel names `redis` of this node, if clients reach it through NAT
+  # or a mapped port. null means the port that it listens on, and the host of its client address.
   announce_redis: null
+  # The same for `sentinel`. null takes the host of `announce_redis`, if that is set.
   announce_sentinel: null
   # The service names that SENTINEL MASTERS lists. Some Sentinel clients, such as redis-py, need
   # theirs in this list.
