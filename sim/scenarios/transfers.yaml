@@ -1,4 +1,4 @@
-about: Hashes and a large string move in parts, and sparse bitmaps are copied and combined, while nodes are killed.
+about: Large hashes, strings and sparse bitmaps move in parts and are combined, while nodes are killed.
 nodes: 3
 lasts: 6s
 clients: 1
