@@ -132,7 +132,7 @@ impl<'a> Candidates<'a> {
             if has_read_all || ROUND_READ_BYTES_MAX <= read_bytes {
                 if too_new_count != 0 {
                     // The limit gives way before the keys that are in use.
-                    self.copied_keys.note_passed_in_vain(too_new_count);
+                    self.copied_keys.note_skipped(too_new_count);
                     self.futile_count = 0;
                 }
                 break;

@@ -3,7 +3,7 @@
 //! The versions of a snapshot's first keys are a sample of all. A key may go only if it is in the oldest quarter of
 //! that sample, and the limit rises as the caches turn over. Later writes are above every limit.
 //!
-//! **Invariant.** Keys that are passed over in vain raise the limit too, so a wrong sample only delays eviction.
+//! **Invariant.** A round that finds too few old keys raises the limit too, so a wrong sample only delays eviction.
 
 use std::collections::BTreeMap;
 
@@ -12,9 +12,9 @@ use crate::storage::Storage;
 
 /// One part in this many of the keys may go at any time. Compaction copies the others of their segments.
 const OLDEST_PARTS: u64 = 4;
-/// This many keys that are passed over in vain count as one eviction for the end of a limit. They count more for its
-/// rise, because only the end exposes later writes, whose segments are by then the oldest.
-const PASSED_PER_EVICTION: u64 = 32;
+/// A limit ends after a number of evictions, and this many skipped keys count as one. They count little, because the
+/// end allows the eviction of writes that are newer than the snapshot.
+const SKIPPED_PER_EVICTION: u64 = 32;
 
 #[derive(Default)]
 pub(super) struct CopiedKeys {
@@ -35,8 +35,8 @@ struct Sample {
 struct Progress {
     /// The keys that any replica has evicted.
     evicted: u64,
-    /// The keys that were passed over in vain.
-    passed: u64,
+    /// The keys that were skipped as too new, in rounds that found too few others.
+    skipped: u64,
 }
 
 impl CopiedKeys {
@@ -77,9 +77,9 @@ impl CopiedKeys {
         limit.is_some_and(|limit| limit < version)
     }
 
-    /// Records that a round has passed over this many keys, and has not found enough others.
-    pub(super) fn note_passed_in_vain(&mut self, count: u64) {
-        self.progress.passed += count;
+    /// Records that a round has skipped this many keys, and has not found enough others.
+    pub(super) fn note_skipped(&mut self, count: u64) {
+        self.progress.skipped += count;
     }
 
     fn advance(&mut self, evicted_count: u64, key_count: u64) {
@@ -98,13 +98,13 @@ impl CopiedKeys {
 impl Sample {
     /// Returns the newest version that may go, or `None` once any may.
     fn limit(&self, progress: Progress, key_count: u64) -> Option<u64> {
-        let passed = progress.passed - self.first_progress.passed;
+        let skipped = progress.skipped - self.first_progress.skipped;
         let rank = progress.evicted - self.first_progress.evicted + key_count / OLDEST_PARTS;
-        if key_count <= rank + passed / PASSED_PER_EVICTION {
+        if key_count <= rank + skipped / SKIPPED_PER_EVICTION {
             return None;
         }
 
-        let position = (rank + passed / OLDEST_PARTS) * self.versions.len() as u64 / key_count;
+        let position = (rank + skipped / OLDEST_PARTS) * self.versions.len() as u64 / key_count;
         self.versions.get(position as usize).or(self.versions.last()).copied()
     }
 }
@@ -127,12 +127,12 @@ mod tests {
 
         copied.advance(70_300, 1_000);
         assert_eq!(newest_that_may_go(&copied, 7), Some(550));
-        copied.note_passed_in_vain(800);
+        copied.note_skipped(800);
         assert_eq!(newest_that_may_go(&copied, 7), Some(750));
 
         copied.advance(70_550, 1_000);
         assert_eq!(newest_that_may_go(&copied, 7), Some(990));
-        copied.note_passed_in_vain(5_600);
+        copied.note_skipped(5_600);
         copied.advance(70_550, 1_000);
         assert!(!copied.has_limits());
     }
