@@ -24,6 +24,8 @@ pub mod domains;
 pub mod plan;
 mod planner;
 pub mod rebalance;
+#[doc(hidden)]
+pub mod servers;
 pub mod slots;
 #[cfg(test)]
 mod tests;
@@ -174,7 +176,7 @@ pub enum MapCommand {
         /// Its client address.
         client_address: SocketAddr,
     },
-    /// Permanently removes a pending member, or a node that has no replicas.
+    /// Permanently removes a pending member, or a node that has no replicas. A server leaves with all of its members.
     Remove {
         /// As in `SetVoters`.
         at_epoch: u64,
@@ -225,6 +227,8 @@ pub enum MapError {
     UnknownShard(u16),
     /// A node id or name, a keyspace number or name, or a shard's voter would appear twice.
     Duplicate(String),
+    /// The server with this name would have two replicas of a shard, or two votes on the map.
+    SameServer(String),
     /// A count would be zero or above its limit.
     Count {
         /// The items being counted.
@@ -404,6 +408,7 @@ impl PlacementMap {
             MapCommand::Admit { at_epoch, name, replica, peer_address, client_address } => {
                 self.check_epoch(*at_epoch)?;
                 next.remove_expected(name).ok_or(MapError::NotExpected(name.clone()))?;
+                next.keep_voters_without(name);
                 next.nodes.push(NodeInfo {
                     replica: *replica,
                     name: name.clone(),
@@ -435,17 +440,26 @@ impl PlacementMap {
         Some(self.expected.remove(index))
     }
 
+    /// Removes a node, and with a server also its further members.
     fn remove(&mut self, name: &str) -> Result<(), MapError> {
-        let node = self.node_named(name).ok_or(MapError::UnknownName(name.to_owned()))?;
-        let replica = node.replica;
-        let replica_count =
-            self.shards.iter().filter(|shard| shard.voters.contains(replica)).count()
-                + self.catalog.vote_count(replica);
+        self.node_named(name).ok_or(MapError::UnknownName(name.to_owned()))?;
+        let removed = Vec::from_iter(self.members_of(name).map(|node| node.replica));
+
+        let count_replicas = |replica: &ReplicaId| {
+            let in_default = self.shards.iter().filter(|shard| shard.voters.contains(*replica));
+            in_default.count() + self.catalog.vote_count(*replica)
+        };
+        let replica_count = removed.iter().map(count_replicas).sum();
         if replica_count != 0 {
             return Err(MapError::HasVotes { name: name.to_owned(), shards: replica_count });
         }
-        self.nodes.retain(|node| node.replica != replica);
-        self.catalog.remove_node(replica, &self.nodes);
+
+        let pending = core::mem::take(&mut self.expected).into_iter();
+        self.expected = pending.filter(|member| !self.is_part_of(member, name)).collect();
+        self.nodes.retain(|node| !removed.contains(&node.replica));
+        for replica in removed {
+            self.catalog.remove_node(replica, &self.nodes);
+        }
         Ok(())
     }
 
@@ -491,6 +505,7 @@ impl PlacementMap {
             }
         }
         self.catalog.validate(&self)?;
+        self.validate_servers()?;
         Ok(self)
     }
 }
@@ -525,6 +540,11 @@ impl fmt::Display for MapError {
             }
             MapError::UnknownShard(shard) => write!(f, "the map has no shard {shard}"),
             MapError::Duplicate(what) => write!(f, "`{what}` would be in the map twice"),
+            MapError::SameServer(name) => write!(
+                f,
+                "the members of the server `{name}` fail together, so only one of them can have a \
+                 replica of a shard, and only `{name}` itself can vote on the placement map"
+            ),
             MapError::Count { what, count, max } => {
                 write!(f, "the map would have {count} {what}; the allowed range is 1 to {max}")
             }

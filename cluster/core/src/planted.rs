@@ -285,6 +285,8 @@ planted_bugs! {
     ListingPassesPrepared => "node/listing-passes-prepared",
     /// A blocked client pops only from the key of its grant.
     EarlierKeyPassedOver => "node/earlier-key-passed-over",
+    /// Two members of one server may have replicas of the same shard.
+    SiblingsHoldOneShard => "core/siblings-hold-one-shard",
 }
 
 static PLANTED: [AtomicBool; PlantedBug::ALL.len()] = [const { AtomicBool::new(false) }; _];

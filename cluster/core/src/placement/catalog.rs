@@ -149,6 +149,9 @@ pub const VERSION_STRING_PAGES: u32 = 6;
 /// The cluster version at which multi-master keyspaces take transactions, keep expired content and index their pages.
 #[doc(hidden)]
 pub const VERSION_MERGING_TTLS: u32 = 6;
+/// The cluster version from which a server can run several members; see `servers`.
+#[doc(hidden)]
+pub const VERSION_SERVERS: u32 = 6;
 /// The highest cluster version that this release supports.
 pub const VERSION_SUPPORTED: u32 = 6;
 

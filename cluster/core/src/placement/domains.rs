@@ -35,6 +35,7 @@ pub struct Colocation {
 pub(super) struct Domains {
     names: Vec<[Option<String>; KINDS.len()]>,
     ids: Vec<[Node; KINDS.len()]>,
+    servers: Vec<Node>,
 }
 
 impl Domains {
@@ -46,7 +47,14 @@ impl Domains {
             names.iter().position(|other| name.is_some() && other[kind] == *name).unwrap_or(node)
         };
         let ids = (0..names.len()).map(|node| core::array::from_fn(|it| id(node, it))).collect();
-        Domains { names, ids }
+        Domains { names, ids, servers: map.server_positions() }
+    }
+
+    /// Returns whether `node` may join a shard's replicas, in place of `leaving` if given. Unlike zones and hosts, a
+    /// server never has two of them.
+    pub(super) fn allows(&self, node: Node, replicas: &[Node], leaving: Option<Node>) -> bool {
+        let mut staying = replicas.iter().filter(|other| Some(**other) != leaving);
+        Some(node) != leaving && staying.all(|other| self.servers[*other] != self.servers[node])
     }
 
     /// Returns the overlap of `node` with a shard's replicas other than `except`.
@@ -62,7 +70,8 @@ impl Domains {
         let current = self.overlap(node, replicas, Some(node));
         let count = if current == Overlap::default() { 0 } else { self.ids.len() };
         (0..count).filter(move |it| {
-            !replicas.contains(it) && self.overlap(*it, replicas, Some(node)) < current
+            self.allows(*it, replicas, Some(node))
+                && self.overlap(*it, replicas, Some(node)) < current
         })
     }
 }

@@ -39,7 +39,7 @@ impl Plan {
 /// Plans to replace the voters of `shard` with `voters`.
 ///
 /// # Errors
-/// The shard or a node is unknown, a node is listed twice, or there are too few or too many voters.
+/// The shard or a node is unknown, a node or a server is listed twice, or there are too few or too many voters.
 pub fn move_shard(map: &PlacementMap, shard: u16, voters: &[ReplicaId]) -> Result<Plan, MapError> {
     let placement = map.shards().get(usize::from(shard)).ok_or(MapError::UnknownShard(shard))?;
     for (index, voter) in voters.iter().enumerate() {
@@ -49,11 +49,12 @@ pub fn move_shard(map: &PlacementMap, shard: u16, voters: &[ReplicaId]) -> Resul
         }
     }
     check_count("voters of a shard", voters.len(), VOTER_COUNT_MAX)?;
-    let least = VOTER_COUNT_WANTED.min(map.nodes().len());
+    let least = VOTER_COUNT_WANTED.min(map.servers().count());
     if voters.len() < least {
         return Err(MapError::TooFewVoters { count: voters.len(), least });
     }
     let wanted = Configuration::new(voters.to_vec());
+    map.check_separate(&wanted)?;
     let now = &placement.voters;
     let joining = wanted.voters.iter().filter(|&&voter| !now.contains(voter)).count();
     let shards = if wanted == *now { Vec::new() } else { Vec::from([(shard, wanted)]) };
@@ -61,7 +62,7 @@ pub fn move_shard(map: &PlacementMap, shard: u16, voters: &[ReplicaId]) -> Resul
 }
 
 /// Plans to move every replica of `node` to another node for which `may_vote` is true. Shards
-/// without such a node are listed in `Plan::stuck`.
+/// without such a node are listed in `Plan::stuck`. The first member of a server stands for all of its members.
 ///
 /// # Errors
 /// `MapError::UnknownNode` if `node` is not in the map.
@@ -71,9 +72,21 @@ pub fn drain(
     may_vote: impl Fn(ReplicaId) -> bool,
 ) -> Result<Plan, MapError> {
     map.node(node).ok_or(MapError::UnknownNode(node))?;
+    let drained = drained_with(map, node);
+    let may_vote = |other| may_vote(other) && !drained.contains(&other);
+    let mut planner = Planner::new(map, may_vote).or_any(may_vote);
+
     let mut layout = Layout::of_default(map);
-    let stuck = Planner::new(map, &may_vote).or_any(&may_vote).drain(&mut layout, node, false);
+    let stuck = drained.iter().flat_map(|member| planner.drain(&mut layout, *member, false));
+    let mut stuck = Vec::from_iter(stuck);
+    stuck.sort_unstable();
     Ok(Plan { stuck, ..plan_for(map, &layout) })
+}
+
+/// Returns a node and, if it is a first member, the others of its server.
+pub(super) fn drained_with(map: &PlacementMap, node: ReplicaId) -> Vec<ReplicaId> {
+    let members = map.node(node).into_iter().flat_map(|node| map.members_of(&node.name));
+    members.map(|member| member.replica).collect()
 }
 
 /// Plans to bring every shard up to the target number of voters and to spread replicas over all

@@ -1,4 +1,5 @@
-//! Chooses the nodes for the replicas of any keyspace. In order of importance, it
+//! Chooses the nodes for the replicas of any keyspace. It never puts two replicas of a shard on one server. In order
+//! of importance, it then
 //!
 //! 1. keeps a shard's replicas in different zones, and then on different hosts;
 //! 2. gives each node a share of the keyspace in proportion to its weight;
@@ -201,7 +202,7 @@ impl<'a> Planner<'a> {
                 let replicas = &layout.shards[**shard];
                 let overlap = |node| self.domains.overlap(node, replicas, Some(from));
                 replicas.contains(&from)
-                    && !replicas.contains(&to)
+                    && self.domains.allows(to, replicas, Some(from))
                     && overlap(to) <= overlap(from)
                     && !layout.is_pinned(**shard)
             });
@@ -239,7 +240,8 @@ impl<'a> Planner<'a> {
         let replicas = &layout.shards[shard];
         let total_weight = self.sum(&self.weights);
         let best = |nodes: &[Node]| {
-            nodes.iter().copied().filter(|node| !replicas.contains(node)).min_by_key(|node| {
+            let is_allowed = |node: &Node| self.domains.allows(*node, replicas, leaving);
+            nodes.iter().copied().filter(is_allowed).min_by_key(|node| {
                 let overlap = self.domains.overlap(*node, replicas, leaving);
                 let cost = match (&layout.ring, self.cost_of_next(layout, *node)) {
                     (None, cost) => cost,

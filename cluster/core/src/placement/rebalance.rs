@@ -4,7 +4,7 @@
 //! **Invariant.** A shard's replicas change only while its data can be read. The map therefore keeps
 //! naming a node that has the last copy, which prevents that node's removal.
 
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
 use self::goal::Goal;
@@ -93,8 +93,10 @@ impl Scheduler {
         let view = View::new(map, observed);
         let (up, mut down): (Vec<_>, Vec<_>) = view.members().partition(|it| view.is_up(*it));
         down.retain(|node| map.has_replicas(*node));
+
+        let down_count = count_servers(map, &down);
         let mut step = Step {
-            has_too_many_down: 1 < down.len() && up.len() < 2 * down.len(),
+            has_too_many_down: 1 < down_count && count_servers(map, &up) < 2 * down_count,
             moving: view.shards.iter().filter(|shard| view.is_advancing(shard)).count(),
             down,
             ..Step::default()
@@ -137,6 +139,11 @@ impl Scheduler {
             }
         }
     }
+}
+
+fn count_servers(map: &PlacementMap, members: &[ReplicaId]) -> usize {
+    let nodes = members.iter().filter_map(|member| map.node(*member));
+    BTreeSet::from_iter(nodes.map(|node| map.server_of(&node.name))).len()
 }
 
 /// Replaces lost replicas. They have their own limit, so that they never wait for a balance.

@@ -87,8 +87,9 @@ pub fn plan(map: &PlacementMap, health: impl Fn(ReplicaId) -> Health) -> Option<
     }
     let (domains, excluded) = (Domains::of(map), &map.catalog.rebalancing().excluded);
     let flaws = |it: Node| [health[it] == Health::Lost, excluded.contains(&nodes[it].name)];
-    let candidates =
-        (0..nodes.len()).filter(|it| health[*it] == Health::Ready || current.contains(it));
+    let candidates = (0..nodes.len())
+        .filter(|it| health[*it] == Health::Ready || current.contains(it))
+        .filter(|it| !map.is_further_member(&nodes[*it].name));
     let mut best = Vec::new();
     for _ in 0..COUNT {
         let next = candidates.clone().filter(|it| !best.contains(it)).min_by_key(|&it| {

@@ -97,7 +97,10 @@ impl Replicator {
             return;
         }
         let members = &self.review.members;
-        let is_available = |node: ReplicaId| members.status(node).is_available;
+        // The other members of this server are stopping too, even if they have not said so yet.
+        let is_available = |node: ReplicaId| {
+            members.status(node).is_available && !self.map.are_siblings(node, self.me.node)
+        };
         for (id, shard) in &mut self.primaries {
             if !shard.followers().any(is_available)
                 && let Some(node) = members.in_turn(*id).find(|node| is_available(*node))

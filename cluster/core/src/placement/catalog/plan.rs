@@ -2,6 +2,7 @@
 //! assignments of shards to nodes. Planning is pure.
 
 use alloc::borrow::ToOwned;
+use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::vec::Vec;
 
@@ -12,7 +13,7 @@ use super::{
     check_name, check_unused, invalid,
 };
 use crate::consensus::{Configuration, ReplicaId};
-use crate::placement::plan::{ShardLeader, spread_leaders_by_weight};
+use crate::placement::plan::{ShardLeader, drained_with, spread_leaders_by_weight};
 use crate::placement::planner::{Layout, Planner, Shares};
 use crate::placement::{MapError, PlacementMap, VOTER_COUNT_MAX, VOTER_COUNT_WANTED};
 
@@ -235,13 +236,19 @@ pub fn drain(
     node: ReplicaId,
     is_eligible: impl Fn(ReplicaId) -> bool,
 ) -> Moves {
-    let (mut planner, mut moves) =
-        (Planner::new(map, &is_eligible).or_any(&is_eligible), Moves::default());
+    let drained = drained_with(map, node);
+    let is_eligible = |other| is_eligible(other) && !drained.contains(&other);
+    let mut planner = Planner::new(map, is_eligible).or_any(is_eligible);
+
+    let mut moves = Moves::default();
     for keyspace in map.catalog().keyspaces() {
         let mut layout = Layout::of_keyspace(map, keyspace);
-        // A cache may have fewer copies than its target, so it does not block the drain.
-        let stuck = planner.drain(&mut layout, node, !keyspace.mode.is_durable());
-        moves.stuck.extend(stuck.into_iter().map(|shard| ShardId { keyspace: keyspace.id, shard }));
+        for member in &drained {
+            // A cache may have fewer copies than its target, so it does not block the drain.
+            let stuck = planner.drain(&mut layout, *member, !keyspace.mode.is_durable());
+            let ids = stuck.into_iter().map(|shard| ShardId { keyspace: keyspace.id, shard });
+            moves.stuck.extend(ids);
+        }
         moves.add(map, keyspace, &layout);
     }
     moves
@@ -344,7 +351,8 @@ pub(super) fn check_options(
     if let Some(count) = options.shards.filter(|count| !(1..=SHARD_COUNT_MAX).contains(count)) {
         return Err(invalid(format!("a keyspace has 1 to {SHARD_COUNT_MAX} shards, not {count}")));
     }
-    let (Some(replicas), nodes) = (options.replicas, map.nodes().len()) else { return Ok(()) };
+    let Some(replicas) = options.replicas else { return Ok(()) };
+    let nodes = map.servers().count();
     if nodes < usize::from(replicas) {
         return Err(CatalogError::TooFewNodes { replicas, nodes }.into());
     }
@@ -368,8 +376,11 @@ fn place(map: &PlacementMap, keyspace: &KeyspaceEntry, shard: u16) -> Shard {
     let (count, turn) = (nodes.len(), usize::from(keyspace.id.0) + usize::from(shard));
     nodes.rotate_left(turn % count);
     nodes[1..].rotate_left(turn / count % (count - 1).max(1));
-    let chosen = nodes.iter().take(keyspace.replicas.into()).map(|node| node.replica);
-    let chosen: Vec<ReplicaId> = chosen.collect();
+
+    let mut servers = BTreeSet::new();
+    let separate = nodes.iter().filter(|node| servers.insert(map.server_of(&node.name)));
+    let chosen = Vec::from_iter(separate.take(keyspace.replicas.into()).map(|node| node.replica));
+
     let replicas = Configuration::new(chosen.clone());
     let none = Configuration { voters: Vec::new() };
     let primary =

@@ -71,9 +71,10 @@ impl Rebalancing {
 }
 
 impl PlacementMap {
-    /// Returns whether a member is in `Rebalancing::excluded`.
+    /// Returns whether a member or its server is in `Rebalancing::excluded`.
     pub fn is_excluded(&self, node: ReplicaId) -> bool {
-        self.node(node).is_some_and(|node| self.catalog.rebalancing.excluded.contains(&node.name))
+        let mut excluded = self.catalog.rebalancing.excluded.iter();
+        self.node(node).is_some_and(|node| excluded.any(|name| self.is_part_of(&node.name, name)))
     }
 
     /// Returns whether a member should hold a replica of any shard.
