@@ -23,6 +23,9 @@ pub use crate::digest::digest;
 
 #[cfg(not(madsim))]
 pub use crate::production::block_on;
+#[cfg(not(madsim))]
+#[doc(hidden)]
+pub use crate::production::siblings;
 
 /// The idle time after which TCP keepalive probes start on an accepted connection.
 pub const KEEPALIVE: std::time::Duration = std::time::Duration::from_secs(60);
@@ -30,6 +33,10 @@ pub const KEEPALIVE: std::time::Duration = std::time::Duration::from_secs(60);
 /// The name of an I/O thread, without its number.
 #[doc(hidden)]
 pub const IO_THREAD_PREFIX: &str = "client-io-";
+
+/// The name of the thread of a server's further member, without its number.
+#[doc(hidden)]
+pub const MEMBER_THREAD_PREFIX: &str = "member-";
 
 mod combinators;
 mod compat;

@@ -11,6 +11,8 @@ pub mod io_threads;
 pub mod net;
 pub mod process;
 mod random;
+#[doc(hidden)]
+pub mod siblings;
 mod task;
 mod time;
 pub(crate) mod tls;

@@ -74,6 +74,21 @@ impl Engine {
         self.segments.capacity(self.disk_io.disk.available_bytes())
     }
 
+    /// Returns the size limit in bytes, or 0 if there is none.
+    #[doc(hidden)]
+    pub fn size_max(&self) -> u64 {
+        self.segments.size_max()
+    }
+
+    /// Changes the size limit of a log that was opened with one.
+    #[doc(hidden)]
+    pub fn set_size_max(&mut self, bytes: u64) {
+        if bytes != self.size_max() {
+            self.segments.set_size_max(bytes);
+            self.wake();
+        }
+    }
+
     /// Returns the most that `free_space` can be after `grant_space`.
     pub(crate) fn free_space_max(&self) -> u64 {
         match self.segments.has_reserve() {

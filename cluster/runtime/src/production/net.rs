@@ -5,14 +5,17 @@ use std::future::poll_fn;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
+use std::sync::Mutex;
 use std::task::{Context, Poll, ready};
 
 use bytes::{BufMut, BytesMut};
 use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream, ReadBuf};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+use tokio::sync::mpsc;
 
 use super::io_threads::{PipeReader, PipeWriter};
+use super::siblings::{self, Incoming, QueueStream, QueueWriter, lock};
 use super::tls::stream::{TlsReader, TlsStream, TlsWriter};
 use crate::KEEPALIVE;
 
@@ -36,7 +39,14 @@ pub async fn resolve(host: &str) -> io::Result<Vec<IpAddr>> {
 /// A listening socket. Dropping it resets the connections that were not yet accepted.
 #[derive(Debug)]
 pub struct TcpListener {
-    listener: tokio::net::TcpListener,
+    source: Source,
+}
+
+#[derive(Debug)]
+enum Source {
+    Socket(tokio::net::TcpListener),
+    /// Another thread passes on the connections to this address.
+    Queue(Mutex<mpsc::Receiver<Incoming>>, SocketAddr),
 }
 
 impl TcpListener {
@@ -46,16 +56,8 @@ impl TcpListener {
     /// # Errors
     /// The address is in use, not local or not permitted.
     pub async fn bind(address: SocketAddr) -> io::Result<TcpListener> {
-        let domain = Domain::for_address(address);
-        let socket = Socket::new(domain, Type::STREAM.nonblocking(), Some(Protocol::TCP))?;
-        socket.set_reuse_address(true)?;
-        // Accepted sockets inherit keepalive, which closes connections to hosts that have
-        // disappeared.
-        let keepalive = TcpKeepalive::new().with_time(KEEPALIVE).with_interval(KEEPALIVE / 4);
-        socket.set_tcp_keepalive(&keepalive)?;
-        socket.bind(&address.into())?;
-        socket.listen(BACKLOG_COUNT)?;
-        Ok(TcpListener { listener: tokio::net::TcpListener::from_std(socket.into())? })
+        let listener = tokio::net::TcpListener::from_std(bind_socket(address)?.into())?;
+        Ok(TcpListener { source: Source::Socket(listener) })
     }
 
     /// Makes a write to an accepted connection wait while the kernel holds this many unsent bytes. Otherwise it
@@ -65,7 +67,10 @@ impl TcpListener {
     /// Any error from the kernel. None is expected.
     #[doc(hidden)]
     pub fn limit_unsent(&self, size: u32) -> io::Result<()> {
-        SockRef::from(&self.listener).set_tcp_notsent_lowat(size)
+        match &self.source {
+            Source::Socket(listener) => SockRef::from(listener).set_tcp_notsent_lowat(size),
+            Source::Queue(..) => Err(io::ErrorKind::Unsupported.into()),
+        }
     }
 
     /// Waits for the next connection and returns it with the peer's address.
@@ -74,7 +79,20 @@ impl TcpListener {
     /// Any error from the kernel, such as running out of file descriptors. The listener remains
     /// usable, but retrying without a delay would busy-loop.
     pub async fn accept(&self) -> io::Result<(TcpStream, SocketAddr)> {
-        let (stream, peer) = self.listener.accept().await?;
+        let (stream, peer) = match &self.source {
+            Source::Socket(listener) => listener.accept().await?,
+            Source::Queue(queue, _) => {
+                match poll_fn(|context| lock(queue).poll_recv(context)).await {
+                    Some(Incoming::Socket(socket, peer)) => {
+                        (tokio::net::TcpStream::from_std(socket)?, peer)
+                    }
+                    Some(Incoming::Queues(queues)) => {
+                        return Ok((TcpStream::from_queues(queues), siblings::ADDRESS));
+                    }
+                    None => std::future::pending().await,
+                }
+            }
+        };
         Ok((TcpStream::new(stream, peer)?, peer))
     }
 
@@ -83,17 +101,39 @@ impl TcpListener {
     /// # Errors
     /// Any error from the kernel. None is expected.
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
-        self.listener.local_addr()
+        match &self.source {
+            Source::Socket(listener) => listener.local_addr(),
+            Source::Queue(_, address) => Ok(*address),
+        }
     }
+
+    pub(super) fn from_queue(queue: mpsc::Receiver<Incoming>, address: SocketAddr) -> TcpListener {
+        TcpListener { source: Source::Queue(Mutex::new(queue), address) }
+    }
+}
+
+pub(super) fn bind_socket(address: SocketAddr) -> io::Result<Socket> {
+    let domain = Domain::for_address(address);
+    let socket = Socket::new(domain, Type::STREAM.nonblocking(), Some(Protocol::TCP))?;
+    socket.set_reuse_address(true)?;
+    // Accepted sockets inherit keepalive, which closes connections to hosts that have
+    // disappeared.
+    let keepalive = TcpKeepalive::new().with_time(KEEPALIVE).with_interval(KEEPALIVE / 4);
+    socket.set_tcp_keepalive(&keepalive)?;
+    socket.bind(&address.into())?;
+    socket.listen(BACKLOG_COUNT)?;
+    Ok(socket)
 }
 
 /// A connection, or a half of one, without or with TLS.
 #[derive(Debug)]
-enum Transport<P, T, H> {
+enum Transport<P, T, H, Q> {
     Plain(P),
     Tls(T),
     /// An I/O thread has the socket.
     Piped(H),
+    /// The other end is a thread of this process.
+    Queued(Q),
 }
 
 /// The address is the local one.
@@ -102,7 +142,7 @@ type PipedStream = (PipeReader, PipeWriter, SocketAddr);
 /// A TCP connection. With TLS, a write through `AsyncWrite` may be buffered until it is flushed.
 #[derive(Debug)]
 pub struct TcpStream {
-    stream: Transport<tokio::net::TcpStream, Box<TlsStream>, Box<PipedStream>>,
+    stream: Transport<tokio::net::TcpStream, Box<TlsStream>, Box<PipedStream>, Box<QueueStream>>,
     peer: SocketAddr,
 }
 
@@ -132,6 +172,7 @@ impl TcpStream {
             Transport::Plain(stream) => stream.local_addr(),
             Transport::Tls(stream) => stream.socket().local_addr(),
             Transport::Piped(stream) => Ok(stream.2),
+            Transport::Queued(_) => Ok(siblings::ADDRESS),
         }
     }
 
@@ -147,6 +188,9 @@ impl TcpStream {
                 (Transport::Tls(reader), Transport::Tls(writer))
             }
             Transport::Piped(stream) => (Transport::Piped(stream.0), Transport::Piped(stream.1)),
+            Transport::Queued(stream) => {
+                (Transport::Queued(stream.reader), Transport::Queued(stream.writer))
+            }
         };
         (TcpReader { reader }, TcpWriter { writer })
     }
@@ -168,17 +212,22 @@ impl TcpStream {
         TcpStream { stream: Transport::Piped(Box::new(stream)), peer }
     }
 
+    pub(super) fn from_queues(queues: QueueStream) -> TcpStream {
+        TcpStream { stream: Transport::Queued(Box::new(queues)), peer: siblings::ADDRESS }
+    }
+
     pub(super) fn into_plain(self) -> io::Result<(tokio::net::TcpStream, SocketAddr)> {
         match self.stream {
             Transport::Plain(stream) => Ok((stream, self.peer)),
             Transport::Tls(_) => Err(io::Error::other("the connection already uses TLS")),
             Transport::Piped(_) => Err(io::Error::other("the connection is on an I/O thread")),
+            Transport::Queued(_) => Err(io::Error::other("the connection has no socket")),
         }
     }
 
     pub(super) fn tls(&self) -> Option<&TlsStream> {
         match &self.stream {
-            Transport::Plain(_) | Transport::Piped(_) => None,
+            Transport::Plain(_) | Transport::Piped(_) | Transport::Queued(_) => None,
             Transport::Tls(stream) => Some(stream),
         }
     }
@@ -194,6 +243,7 @@ impl AsyncRead for TcpStream {
             Transport::Plain(stream) => Pin::new(stream).poll_read(context, buffer),
             Transport::Tls(stream) => Pin::new(stream).poll_read(context, buffer),
             Transport::Piped(stream) => stream.0.poll_read(context, buffer).map_ok(drop),
+            Transport::Queued(stream) => Pin::new(&mut stream.reader).poll_read(context, buffer),
         }
     }
 }
@@ -208,6 +258,7 @@ impl AsyncWrite for TcpStream {
             Transport::Plain(stream) => Pin::new(stream).poll_write(context, bytes),
             Transport::Tls(stream) => Pin::new(stream).poll_write(context, bytes),
             Transport::Piped(stream) => stream.1.poll_write(context, &[io::IoSlice::new(bytes)]),
+            Transport::Queued(stream) => Pin::new(&mut stream.writer).poll_write(context, bytes),
         }
     }
 
@@ -220,6 +271,9 @@ impl AsyncWrite for TcpStream {
             Transport::Plain(stream) => Pin::new(stream).poll_write_vectored(context, slices),
             Transport::Tls(stream) => Pin::new(stream).poll_write_vectored(context, slices),
             Transport::Piped(stream) => stream.1.poll_write(context, slices),
+            Transport::Queued(stream) => {
+                Pin::new(&mut stream.writer).poll_write_vectored(context, slices)
+            }
         }
     }
 
@@ -232,6 +286,7 @@ impl AsyncWrite for TcpStream {
             Transport::Plain(stream) => Pin::new(stream).poll_flush(context),
             Transport::Tls(stream) => Pin::new(stream).poll_flush(context),
             Transport::Piped(stream) => stream.1.poll_flush(context),
+            Transport::Queued(_) => Poll::Ready(Ok(())),
         }
     }
 
@@ -242,6 +297,7 @@ impl AsyncWrite for TcpStream {
             Transport::Piped(stream) => {
                 stream.1.poll_flush(context).map_ok(|()| stream.1.shutdown())
             }
+            Transport::Queued(stream) => Pin::new(&mut stream.writer).poll_shutdown(context),
         }
     }
 }
@@ -249,7 +305,7 @@ impl AsyncWrite for TcpStream {
 /// The read half of a connection.
 #[derive(Debug)]
 pub struct TcpReader {
-    reader: Transport<OwnedReadHalf, TlsReader, PipeReader>,
+    reader: Transport<OwnedReadHalf, TlsReader, PipeReader, DuplexStream>,
 }
 
 impl TcpReader {
@@ -274,6 +330,7 @@ impl TcpReader {
                 let spare = buffer.capacity() - buffer.len();
                 poll_fn(|context| reader.poll_read(context, (&mut *buffer).limit(spare))).await
             }
+            Transport::Queued(reader) => reader.read_buf(buffer).await,
         }
     }
 }
@@ -281,7 +338,7 @@ impl TcpReader {
 /// The write half of a connection. Dropping it shuts down the stream in this direction.
 #[derive(Debug)]
 pub struct TcpWriter {
-    writer: Transport<OwnedWriteHalf, TlsWriter, PipeWriter>,
+    writer: Transport<OwnedWriteHalf, TlsWriter, PipeWriter, QueueWriter>,
 }
 
 impl TcpWriter {
@@ -304,13 +361,14 @@ impl TcpWriter {
                 }
                 writer.poll_flush(context)
             }
+            Transport::Queued(writer) => poll_write_rest(writer, context, bytes, written),
         }
     }
 
     /// Like `poll_write_rest`, but it works on any thread and fails with `WouldBlock` instead of waiting.
     #[doc(hidden)]
     pub fn write_now(&mut self, bytes: &[u8], written: &mut usize) -> io::Result<()> {
-        match &self.writer {
+        match &mut self.writer {
             Transport::Plain(writer) => {
                 while *written < bytes.len() {
                     *written += SockRef::from(writer.as_ref()).send(&bytes[*written..])?;
@@ -319,6 +377,7 @@ impl TcpWriter {
             }
             Transport::Tls(writer) => writer.write_now(bytes, written),
             Transport::Piped(_) => Err(io::ErrorKind::Unsupported.into()),
+            Transport::Queued(writer) => writer.write_now(bytes, written),
         }
     }
 
@@ -345,6 +404,7 @@ impl TcpWriter {
                 writer.shutdown();
                 Ok(())
             }
+            Transport::Queued(writer) => writer.shutdown().await,
         }
     }
 }

@@ -56,6 +56,26 @@ impl Segments {
         (spare + free + new / self.size_new * self.size_new).saturating_sub(self.missing_bytes())
     }
 
+    pub(in crate::log) fn size_max(&self) -> u64 {
+        self.size_max
+    }
+
+    /// Changes the configured limit. Space that was granted beyond it stays available.
+    pub(in crate::log) fn set_size_max(&mut self, size_max: u64) {
+        assert!(self.size_max != 0, "a log cannot get a limit while it is open");
+        assert!(SEGMENT_COUNT_MIN * self.size_new <= size_max, "compaction needs more segments");
+
+        if size_max < self.size_max {
+            self.size_limit -= self.size_max - size_max;
+        } else {
+            self.size_limit = self.size_limit.max(size_max);
+            // If only the limit was reached, the next append must see the new space.
+            self.is_exhausted &= self.is_disk_full || !self.may_grow();
+        }
+        self.size_max = size_max;
+        self.idle = None;
+    }
+
     /// Returns the number of bytes granted beyond the configured limit or from the reserve.
     pub(in crate::log) fn excess(&self) -> u64 {
         self.reserve.as_ref().map_or(self.size_limit - self.size_max, Reserve::granted)
