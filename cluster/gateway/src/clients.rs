@@ -272,6 +272,9 @@ impl Client {
     }
 }
 
+/// All ids of sixteen members stay below 2^53, which JavaScript and Lua represent exactly.
+const IDS_PER_MEMBER: ClientId = 100_000_000_000_000;
+
 /// All connected clients, sorted by id.
 #[derive(Debug, Default, evenkeel_derive::Tables)]
 pub(crate) struct Clients {
@@ -287,6 +290,11 @@ impl Clients {
         let client = Rc::new(create(id));
         self.by_id.borrow_mut().insert(id, Rc::clone(&client));
         client
+    }
+
+    /// Makes the ids of later connections differ from those of the server's other members.
+    pub(crate) fn number_for_member(&self, member: u8) {
+        self.id_last.update(|id| id + ClientId::from(member) * IDS_PER_MEMBER);
     }
 
     /// Removes a closed connection.

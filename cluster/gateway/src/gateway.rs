@@ -12,6 +12,7 @@ use evenkeel_node::node::{AnnouncedAddress, Node};
 use evenkeel_node::tables::{TableList, Tables as _};
 use evenkeel_runtime::Task;
 use evenkeel_runtime::io_threads::IoThreads;
+use evenkeel_runtime::net::TcpListener;
 
 use crate::clients::Client;
 use crate::commands::registry::Registry;
@@ -27,6 +28,8 @@ pub use crate::sentinel::is_service_name;
 use crate::service::Service;
 use crate::session::InitialKeyspace;
 use crate::shared::{Shared, master_watcher};
+#[doc(hidden)]
+pub use crate::siblings::Siblings;
 use crate::{connection, listener, thrift};
 
 pub(crate) mod credentials;
@@ -207,10 +210,24 @@ impl Gateway<Node> {
     /// The address cannot be bound.
     #[doc(hidden)]
     pub async fn listen_redis(&self, address: SocketAddr) -> io::Result<SocketAddr> {
-        let listener = listener::bind(address).await?;
-        let (address, shared) = (listener.local_addr()?, Rc::clone(&self.shared));
+        self.serve_redis(listener::bind(address).await?)
+    }
+
+    /// Like `listen_redis`, with a listener that may share its port with those of the siblings.
+    ///
+    /// # Errors
+    /// Any error from the kernel. None is expected.
+    #[doc(hidden)]
+    pub fn serve_redis(&self, listener: TcpListener) -> io::Result<SocketAddr> {
+        let address = listener.local_addr()?;
+        let shared = Rc::clone(&self.shared);
         shared.redis_listen.set(Some(address));
-        shared.service.announce_redis_port(AnnouncedAddress { host: None, port: address.port() });
+        // Sentinel names a server once.
+        if shared.siblings().is_none_or(|siblings| siblings.own_number() == 0) {
+            let announced = AnnouncedAddress { host: None, port: address.port() };
+            shared.service.announce_redis_port(announced);
+        }
+
         self.tasks.borrow_mut().push(master_watcher::start(Rc::clone(&shared)));
         let registry = Rc::clone(&self.registry);
         let serve = move |client: Rc<Client>, stream| {
@@ -246,6 +263,19 @@ impl Gateway<Node> {
         let task = listener::listen(Rc::clone(&self.shared), (Listener::Resp, listener), serve);
         self.tasks.borrow_mut().push(task);
         Ok(address)
+    }
+
+    /// Makes this the gateway of one of several members. Call it once, before the task that started the gateway yields.
+    #[doc(hidden)]
+    pub fn set_siblings(&self, siblings: Rc<dyn Siblings>) {
+        self.shared.clients.number_for_member(siblings.own_number());
+        assert!(self.shared.siblings.set(siblings).is_ok(), "a gateway has one server");
+    }
+
+    /// Returns the metrics of this gateway and its node, in the format of `/metrics`.
+    #[doc(hidden)]
+    pub fn metrics_text(&self) -> String {
+        crate::telemetry::exposition::render(&self.shared)
     }
 
     /// Returns whether `listen_redis` has succeeded.

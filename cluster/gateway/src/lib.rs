@@ -45,6 +45,7 @@ pub mod service;
 mod session;
 mod settings;
 mod shared;
+mod siblings;
 mod slowlog;
 mod stopwatch;
 pub mod telemetry;

@@ -33,7 +33,7 @@ pub fn usage() -> Usage {
     }
 }
 
-/// Returns the name and the CPU time, in microseconds, of the main thread and the I/O threads.
+/// Returns the name and the CPU time, in microseconds, of the threads of the members and of the I/O threads.
 pub(crate) fn thread_times(process_id: u32) -> impl Iterator<Item = (String, u64)> {
     let all = std::fs::read_dir(format!("/proc/{process_id}/task")).into_iter().flatten().flatten();
     all.filter_map(move |thread| {
@@ -41,7 +41,8 @@ pub(crate) fn thread_times(process_id: u32) -> impl Iterator<Item = (String, u64
         let ((id, name), (user_us, system_us)) =
             (stat.rsplit_once(')')?.0.split_once(" (")?, cpu_us(&stat));
         let is_main = id.parse() == Ok(process_id);
-        (is_main || name.starts_with(evenkeel_runtime::IO_THREAD_PREFIX))
+        let prefixes = [evenkeel_runtime::IO_THREAD_PREFIX, evenkeel_runtime::MEMBER_THREAD_PREFIX];
+        (is_main || prefixes.iter().any(|prefix| name.starts_with(prefix)))
             .then(|| (if is_main { "node" } else { name }.to_owned(), user_us + system_us))
     })
 }

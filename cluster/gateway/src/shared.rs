@@ -1,6 +1,6 @@
 //! State shared by all connections of a gateway.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
 
@@ -29,6 +29,7 @@ use crate::sentinel::Sentinel;
 use crate::service::Service;
 use crate::session::InitialKeyspace;
 use crate::settings::{self, Environment, Settings};
+use crate::siblings::Siblings;
 use crate::slowlog::{SlowCommand, SlowLog};
 use crate::topology::{Cache, View};
 
@@ -63,6 +64,7 @@ pub(crate) struct Shared<S> {
     /// The address of `listen.redis`, if it is open.
     pub(crate) redis_listen: Cell<Option<SocketAddr>>,
     pub(crate) sentinel: Sentinel,
+    pub(crate) siblings: OnceCell<Rc<dyn Siblings>>,
     /// The keyspace in which RESP connections start, unless it is `default`.
     pub(crate) initial_keyspace: RefCell<Option<Rc<InitialKeyspace>>>,
     pub(crate) started_us: u64,
@@ -105,6 +107,7 @@ impl<S: Service> Shared<S> {
             listen,
             redis_listen: Cell::default(),
             sentinel: Sentinel::default(),
+            siblings: OnceCell::new(),
             initial_keyspace: RefCell::default(),
             started_us: clock::monotonic_us(),
             started_ms: clock::wall_ms(),

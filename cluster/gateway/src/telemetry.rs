@@ -12,6 +12,7 @@ pub(crate) mod collect;
 pub(crate) mod exposition;
 pub(crate) mod figure;
 pub(crate) mod info;
+pub(crate) mod members;
 pub(crate) mod probes;
 mod samples;
 pub(crate) mod stats;

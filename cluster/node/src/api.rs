@@ -34,6 +34,8 @@ pub use crate::request::slice::Ticket;
 #[doc(hidden)]
 pub use evenkeel_core::placement::catalog::VERSION_BULK_WORK;
 pub use evenkeel_core::placement::domains::Colocation;
+#[doc(hidden)]
+pub use evenkeel_core::placement::servers;
 pub use evenkeel_core::placement::slots;
 pub use evenkeel_engine::limits::VALUE_SIZE_MAX;
 #[doc(hidden)]

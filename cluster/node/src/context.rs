@@ -50,6 +50,8 @@ pub(crate) struct NodeContext {
     /// The number of their groups.
     catalog_group_count: Cell<usize>,
     pipeline_ordering: Cell<PipelineOrdering>,
+    /// The configured number of members of this node's server.
+    member_count: Cell<u8>,
     /// That of the placement map.
     cluster_version: Cell<u32>,
     settings: SettingsTable,
@@ -84,6 +86,7 @@ impl NodeContext {
             keyspaces: RefCell::default(),
             catalog_group_count: Cell::default(),
             pipeline_ordering: Cell::default(),
+            member_count: Cell::new(1),
             cluster_version: Cell::default(),
             long_work: Rc::default(),
             clock: Rc::default(),
@@ -129,6 +132,14 @@ impl NodeContext {
 
     pub(crate) fn script_clock(&self) -> &ScriptClock {
         &self.script_clock
+    }
+
+    pub(crate) fn member_count(&self) -> u8 {
+        self.member_count.get()
+    }
+
+    pub(crate) fn set_member_count(&self, count: u8) {
+        self.member_count.set(count);
     }
 
     pub(crate) fn set_pipeline_ordering(&self, ordering: PipelineOrdering) {

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use evenkeel_node::api::servers::MEMBER_COUNT_MAX;
 use evenkeel_node::config::NODE_COUNT_MAX;
 
 use crate::config::{ByteSize, DISK_SIZE_MIN, Mode};
@@ -18,6 +19,10 @@ pub(crate) struct UpArguments {
     /// Number of nodes, 1 to 128.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=NODE_COUNT_MAX as i64))]
     pub nodes: u16,
+    /// Number of members that each node runs, 1 to 16, each on a core of its own. The default is 1.
+    /// Pass it at every start. Sets `node.members`.
+    #[arg(long, value_parser = clap::value_parser!(u8).range(1..=i64::from(MEMBER_COUNT_MAX)))]
+    pub members: Option<u8>,
     /// Directory for the data, configuration and log files of all nodes. Created if missing.
     #[arg(long, default_value = "./evenkeel-data", value_parser = path())]
     pub dir: PathBuf,

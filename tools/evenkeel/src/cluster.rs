@@ -6,6 +6,7 @@
 
 use std::time::{Duration, Instant};
 
+use evenkeel_node::api::servers::split_name;
 use evenkeel_node::api::{KEYSPACE_DEFAULT, Mode, slots};
 use evenkeel_runtime::{block_on, sleep};
 use evenkeel_wire::error::ErrorKind;
@@ -239,8 +240,8 @@ async fn other_keyspaces(connection: &mut Connection) -> Result<Vec<KeyspaceShar
 /// Returns the number of primary-replica shards that should leave a node and still have a copy on it.
 async fn count_cache_shards(connection: &mut Connection, node: &str) -> Result<usize, Failure> {
     let is_held = |it: &&Placement| {
-        it.leader.iter().chain(&it.in_sync).any(|name| name == node)
-            && it.replicas.iter().all(|name| name != node)
+        it.leader.iter().chain(&it.in_sync).any(|name| is_part_of(name, node))
+            && !it.replicas.iter().any(|name| is_part_of(name, node))
     };
     let (keyspaces, mut count) = (listing::fetch(connection).await?, 0);
     for keyspace in keyspaces.iter().filter(|it| it.is(Mode::PrimaryReplica)) {
@@ -251,6 +252,11 @@ async fn count_cache_shards(connection: &mut Connection, node: &str) -> Result<u
         }
     }
     Ok(count)
+}
+
+/// Returns whether `member` is the node `name`, or a member of that server.
+pub(crate) fn is_part_of(member: &str, name: &str) -> bool {
+    member == name || split_name(member).0 == name
 }
 
 /// Describes multi-master shards in the terms of Paxos shards: the voters are the nodes that hold
@@ -341,7 +347,7 @@ impl Report {
     /// Fails if `node` is still a voter. A drained node is usually shut down next, and a concurrent
     /// command may have assigned replicas to it again.
     fn check_drained(&self, node: &str) -> Result<(), Failure> {
-        let is_voter = |shard: &&Shard| shard.voters.iter().any(|voter| voter == node);
+        let is_voter = |shard: &&Shard| shard.voters.iter().any(|voter| is_part_of(voter, node));
         let Some(Shard { shard, .. }) = self.all_shards().find(is_voter) else { return Ok(()) };
         Err(Failure::new(Exit::Failed, format!("`{node}` is a voter of shard {shard} again"))
             .hint("Another command is moving replicas; drain the node again when it is done."))

@@ -30,6 +30,7 @@ mod keys;
 pub(crate) mod keyspace_settings;
 mod listen;
 pub(crate) mod log;
+pub(crate) mod members;
 pub(crate) mod memory;
 mod security;
 mod sources;
@@ -104,6 +105,7 @@ pub(crate) struct Node {
     zone: Option<String>,
     machine: Option<String>,
     weight: u32,
+    pub members: u8,
     #[serde(deserialize_with = "value::optional_memory_size")]
     pub memory_max: Option<ByteSize>,
     #[serde(deserialize_with = "value::milliseconds")]
@@ -466,6 +468,7 @@ impl Config {
         self.log.check()?;
         self.check_nodes()?;
         self.listen.check()?;
+        self.check_members()?;
         self.check_redis_port()?;
         self.firewall.options()?;
         self.firewall.peer_filter()?;

@@ -15,6 +15,7 @@ use evenkeel_runtime::{block_on, clock};
 use evenkeel_wire::backup::{Header, Keyspace, Writer};
 use serde::Serialize;
 
+use crate::config::members::further_dirs_with_logs;
 use crate::failure::{Exit, Failure};
 use crate::flag_values::path;
 use crate::output::{Output, show};
@@ -29,7 +30,7 @@ mod warnings;
 
 #[derive(Debug, Args)]
 pub(crate) struct ExportArguments {
-    /// Data directory of a stopped node (`node.dir`). It is not modified.
+    /// Data directory of a stopped node (`node.dir`), with all of its members. It is not modified.
     #[arg(value_parser = path())]
     pub dir: PathBuf,
     /// Backup file to write, or `-` for standard output.
@@ -89,8 +90,12 @@ pub(crate) fn run(arguments: &ExportArguments) -> Result<(), Failure> {
     let key = BackupKey::read(arguments.backup_key_file.as_deref())?;
     let target = Target::create(&arguments.to, arguments.force, key.as_ref())?;
     let report = block_on(async {
-        let export = Export::open(disk, encryption).await;
-        let export = export.map_err(|error| open_failure(dir, &error))?;
+        let export = Export::open(disk, encryption.clone()).await;
+        let mut export = export.map_err(|error| open_failure(dir, &error))?;
+        for dir in further_dirs_with_logs(dir) {
+            let member = async { Export::open(open_read_only(&dir)?, encryption.clone()).await };
+            export.add_member(member.await.map_err(|error| open_failure(&dir, &error))?);
+        }
         if arguments.key_file.is_some() && key.is_none() {
             warn_of_plaintext();
         }

@@ -12,6 +12,7 @@ use evenkeel_node::config::SaveFile;
 use evenkeel_runtime::block_on;
 
 use crate::arguments::KeyCommand;
+use crate::config::members::further_dirs_with_logs;
 use crate::failure::{Exit, Failure};
 use crate::key_file::{self, encryption, random_bytes};
 use crate::output::write_out;
@@ -25,7 +26,7 @@ pub(crate) fn run(command: &KeyCommand) -> Result<(), Failure> {
             write_out(format!("{}: root key {}\n", file.display(), key.id()).as_bytes())
         }
         KeyCommand::Show { path } => show(path),
-        KeyCommand::Rotate { dir, old, new } => rotate(dir, old, new),
+        KeyCommand::Rotate { dir, old, new } => rotate_all(dir, old, new),
     }
 }
 
@@ -61,11 +62,28 @@ fn show(path: &Path) -> Result<(), Failure> {
     write_out(text.as_bytes())
 }
 
+/// Rotates the first member last, so that the command can be repeated until `key show` reports the new key.
+fn rotate_all(dir: &Path, old: &Path, new: &Path) -> Result<(), Failure> {
+    for member_dir in further_dirs_with_logs(dir) {
+        rotate(&member_dir, old, new)?;
+    }
+    rotate(dir, old, new)?;
+
+    let text = format!(
+        "{}: now encrypted with root key {}; root key {} is no longer valid\n\
+         Before starting the node, set `storage.encryption_key_file` to `{}`.\n",
+        dir.display(),
+        key_file::read(new)?.id(),
+        key_file::read(old)?.id(),
+        new.display()
+    );
+    write_out(text.as_bytes())
+}
+
 /// Changes the root key of a data directory from the key in `old` to the key in `new`.
 fn rotate(dir: &Path, old: &Path, new: &Path) -> Result<(), Failure> {
     let (old_key, new_key) = (key_file::read(old)?, encryption(new)?);
-    let (old_id, new_id) = (old_key.id(), new_key.root.id());
-    if old_id == new_id {
+    if old_key.id() == new_key.root.id() {
         let message = format!("`{}` and `{}` hold the same key", old.display(), new.display());
         return Err(Failure::new(Exit::Usage, message)
             .hint("Create a new key with `evenkeel key new FILE`."));
@@ -103,14 +121,7 @@ fn rotate(dir: &Path, old: &Path, new: &Path) -> Result<(), Failure> {
     serve::SavedKeys::of(dir).remove().map_err(|error| {
         Failure::new(Exit::Internal, "cannot remove the file `saved-keys`").because(&error)
     })?;
-    crate::auth::local_copy::rotate_key(dir, old, new)?;
-    let text = format!(
-        "{}: now encrypted with root key {new_id}; root key {old_id} is no longer valid\n\
-         Before starting the node, set `storage.encryption_key_file` to `{}`.\n",
-        dir.display(),
-        new.display()
-    );
-    write_out(text.as_bytes())
+    crate::auth::local_copy::rotate_key(dir, old, new)
 }
 
 #[cfg(test)]

@@ -46,8 +46,12 @@ fn compare(config: &Config, others: u64, node_count: u64, limit: &Limit) -> Opti
             ));
         }
         let built_in = [config.keyspaces.default.memory_max.0, config.keyspaces.cache.memory_max.0];
-        return pool_shortage(built_in.into_iter().fold(others, u64::saturating_add), pool);
+        let budgets = built_in.into_iter().fold(others, u64::saturating_add);
+        return pool_shortage(budgets.saturating_mul(config.node.members.into()), pool);
     }
+
+    // Each member has the budgets.
+    let node_count = node_count * u64::from(config.node.members);
     let budgets = [
         ("`keyspaces.default.memory_max`", config.keyspaces.default.memory_max),
         ("`keyspaces.cache.memory_max`", config.keyspaces.cache.memory_max),

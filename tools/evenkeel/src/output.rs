@@ -30,13 +30,13 @@ pub(crate) fn format_result(output: Output, document: &impl Serialize, text: &st
     }
 }
 
-/// Appends `rows` as a table in which each column is as wide as its widest cell.
+/// Appends `rows` as a table in which each column is as wide as its widest cell. An empty column is left out.
 pub(crate) fn write_table<const COLUMNS: usize>(text: &mut String, rows: &[[String; COLUMNS]]) {
     let width = |column: usize| rows.iter().map(|row| row[column].len()).max().unwrap_or_default();
     let widths: Vec<usize> = (0..COLUMNS).map(width).collect();
     for row in rows {
         let mut line = String::new();
-        for (cell, &width) in row.iter().zip(&widths) {
+        for (cell, &width) in row.iter().zip(&widths).filter(|(_, width)| **width != 0) {
             write!(line, "{cell:width$}  ").expect("writing to a String cannot fail");
         }
         text.push_str(line.trim_end());

@@ -1,10 +1,7 @@
-//! `evenkeel serve`: configures, starts and shuts down one node.
+//! `evenkeel serve`: configures, starts and shuts down one server, which is one node unless it has several members.
 
 use std::convert::Infallible;
 use std::fs;
-use std::os::linux::net::SocketAddrExt;
-use std::os::unix::ffi::OsStrExt;
-use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::path::Path;
 use std::pin::{Pin, pin};
 use std::rc::Rc;
@@ -21,21 +18,25 @@ use evenkeel_gateway::gateway::{Gateway, GatewayConfig};
 use evenkeel_gateway::limits::Limits;
 use evenkeel_node::api::SHARED_NAME;
 use evenkeel_node::config::{
-    CacheDisk, ClusterConfig, ClusterMode, HISTORY_MAX, Member, NodeConfig, PipelineOrdering,
+    CacheDisk, ClusterConfig, ClusterMode, HISTORY_MAX, NodeConfig, PipelineOrdering,
     ProcessMemory, RETAINED_MAX, StartOptions, WarmRestartOptions,
 };
 use evenkeel_node::error::NodeError;
 use evenkeel_node::node::Node;
-use evenkeel_runtime::{Either, block_on, either, process, random_u64, sleep, timeout};
+use evenkeel_runtime::{Either, block_on, either, process, random_u64, timeout};
 use futures_util::future::{FutureExt, join, select_all};
 use tracing::{info, warn};
 
-use self::blocking::on_thread;
 pub(crate) use self::keyspaces::difference_warning;
 use self::logging::Logger;
+use self::members::{Member, Threads};
 pub(crate) use self::preflight::check;
 use self::reload::Reloader;
 pub(crate) use self::save_file::SavedKeys;
+pub(crate) use self::stop::stop_time_max;
+use self::stop::{
+    Ended, Stop, next_signal, notify, stop_server, wait_as_further_member, wait_for_stop_request,
+};
 use self::tls::Certificates;
 use crate::arguments::ServeArguments;
 use crate::config::{ByteSize, Compression, Config, DiskIo, Mode, PipelineOrder, Sources};
@@ -52,17 +53,15 @@ mod https;
 mod keyspaces;
 mod listeners;
 mod logging;
+mod members;
 mod preflight;
 mod reload;
 mod save_file;
+mod stop;
 mod tls;
 
 /// How long a stopping node waits for other nodes to take over the shards it leads.
 const DRAIN_MAX: Duration = Duration::from_secs(10);
-/// The longest drain, and the time for closing the log after it.
-const HANDOVER_MAX: Duration = Duration::from_secs(45);
-/// The time after the save for its last flush and for the exit.
-const EXIT_TIME_MAX: Duration = Duration::from_secs(10);
 /// How long a new node keeps its client ports closed until `shared` has its declared settings.
 const DECLARATION_WAIT_MAX: Duration = Duration::from_secs(10);
 /// How long a node with saved keys of local keyspaces keeps its client ports closed until it has a quorum.
@@ -73,7 +72,7 @@ const CACHE_SEGMENT_COUNT: u64 = 64;
 /// Subdirectory of the data directory that holds the disk tier of the `cache` keyspace.
 const CACHE_DIR: &str = "cache";
 
-/// Runs a node until it receives a termination signal.
+/// Runs a server until it receives a termination signal.
 pub(crate) fn run(arguments: &ServeArguments) -> Result<(), Failure> {
     let sources = Sources { file: arguments.config.clone(), settings: arguments.settings.clone() };
     block_on(async {
@@ -84,29 +83,99 @@ pub(crate) fn run(arguments: &ServeArguments) -> Result<(), Failure> {
         sources.warning().inspect(|warning| warn!("{warning}"));
         descriptors::raise();
         if let Some(ByteSize(limit)) = config.node.memory_max {
-            evenkeel_runtime::memory::set_limit(limit);
+            evenkeel_runtime::memory::set_limit(limit / u64::from(config.node.members));
         }
-        let reloader = Reloader::new(sources, logger, hangups, &config);
-        let result = serve(&config, reloader, arguments.until_stdin_ends).await;
+
+        let until_stdin_ends = arguments.until_stdin_ends;
+        let result = run_members(&config, sources, logger, hangups, until_stdin_ends).await;
         logger.finish(result.as_ref().err());
         result
     })
 }
 
-async fn serve(config: &Config, reloader: Reloader, until_stdin_ends: bool) -> Result<(), Failure> {
+async fn run_members(
+    config: &Config,
+    sources: Sources,
+    logger: Logger,
+    hangups: process::Hangups,
+    until_stdin_ends: bool,
+) -> Result<(), Failure> {
     // Run these checks first. An already closed stdin would otherwise stop the node before they
     // report anything.
-    let encryption = preflight::prepare(config)?;
-    let certificates = Certificates::load(config)?;
-    certificates.watch();
+    preflight::prepare(config)?;
+    Certificates::load(config)?;
     for warning in preflight::warnings(config) {
         warn!("{warning}");
     }
+
+    let first = Member::first(config);
+    let own_config = config.of_member(0).expect("the first member has the server's ports");
+    let threads = Threads::start(&first, &sources, logger);
+    let reloader = Reloader::new(sources, logger, hangups, &first);
+    let result = serve(&own_config, &first, reloader, until_stdin_ends).await;
+
+    match threads.join(result).await? {
+        Ended::Closed | Ended::Retired => return Ok(()),
+        Ended::DiskIsSilent => warn!("the disk is not responding; exiting without closing the log"),
+        Ended::Interrupted => warn!("received a second stop signal; exiting immediately"),
+    }
+    // Returning would block on the disk. As after a crash, all acknowledged writes are durable.
+    logging::flush();
+    std::process::exit(0)
+}
+
+/// Runs one member until it stops.
+async fn serve(
+    config: &Config,
+    member: &Member,
+    reloader: Reloader,
+    until_stdin_ends: bool,
+) -> Result<Ended, Failure> {
+    let encryption = preflight::prepare(config)?;
+    let certificates = Certificates::load(member.server_config())?;
+    certificates.watch();
+
     let was_empty = crate::inspect::identity(&config.node.dir).is_ok_and(|found| found.is_none());
-    let mut stop_requested = pin!(wait_for_stop_request(until_stdin_ends));
-    let started = start(config, encryption, &certificates, was_empty, stop_requested.as_mut());
-    let Some(running) = started.await? else { return Ok(()) };
-    let Config { node, listen, cluster, .. } = config;
+    let mut stop_requested = pin!(wait_for_stop_request(member, until_stdin_ends));
+    let started =
+        start(config, member, encryption, &certificates, was_empty, stop_requested.as_mut());
+    let Some(running) = started.await? else { return Ok(Ended::Closed) };
+    member.begin_serving();
+    report_ready(config, member);
+
+    let Running { node, gateway } = &running;
+    // Boxed, because together they would overflow the stack of an unoptimized build.
+    let background = select_all([
+        reloader.run(node, gateway, &certificates).boxed_local(),
+        auth::run(config, gateway).boxed_local(),
+        member.follow_disk_share(node).boxed_local(),
+        match member.number {
+            0 => manage_server(member, node, &certificates, was_empty).boxed_local(),
+            _ => member.report(node, gateway).boxed_local(),
+        },
+    ]);
+    let serve_until_stop = async {
+        match member.number {
+            0 => Some(stop_server(member, node, stop_requested.await, until_stdin_ends).await),
+            _ => wait_as_further_member(member, node).await,
+        }
+    };
+    let Either::Left(stop) = either(serve_until_stop, background.map(|(never, ..)| never)).await;
+
+    let shut_down = running.shut_down(member, stop.unwrap_or(Stop::WithCluster));
+    Ok(match either(next_signal(member), shut_down).await {
+        Either::Left(()) => Ended::Interrupted,
+        Either::Right(false) => Ended::DiskIsSilent,
+        Either::Right(true) if stop.is_none() => Ended::Retired,
+        Either::Right(true) => Ended::Closed,
+    })
+}
+
+fn report_ready(Config { node, listen, cluster, .. }: &Config, member: &Member) {
+    if member.number != 0 {
+        return info!(resp = %listen.resp, peer = %listen.peer, "a further member has started");
+    }
+
     info!(
         node = node.name, cluster = cluster.id, resp = %listen.resp, peer = %listen.peer,
         http = listen.http.map(tracing::field::display), thrift = listen.thrift.map(tracing::field::display),
@@ -114,8 +183,16 @@ async fn serve(config: &Config, reloader: Reloader, until_stdin_ends: bool) -> R
         "ready to serve requests"
     );
     notify("READY=1");
+}
 
-    let Running { node, gateway } = &running;
+/// The background work that the first member does for its whole server.
+async fn manage_server(
+    member: &Member,
+    node: &Rc<Node>,
+    certificates: &Certificates,
+    was_empty: bool,
+) -> Infallible {
+    let config = member.server_config();
     let create_keyspaces = async {
         keyspaces::warn_of_altered(node, config);
         // First, because the databases copy its settings, and another keyspace could take its number.
@@ -124,72 +201,21 @@ async fn serve(config: &Config, reloader: Reloader, until_stdin_ends: bool) -> R
         }
         let declared = keyspaces::create_declared(node, &config.keyspaces.declared);
         join(declared, databases::create(node, config)).await;
+    };
+    let prepare_shards = async {
+        let is_new = was_empty && node.is_initial_member();
+        members::first::spread_shards(member, node, is_new, create_keyspaces).await;
         std::future::pending::<Infallible>().await
     };
-    // Boxed, because together they would overflow the stack of an unoptimized build.
-    let background = select_all([
-        reloader.run(node, gateway, &certificates).boxed_local(),
-        create_keyspaces.boxed_local(),
+
+    let tasks = select_all([
+        prepare_shards.boxed_local(),
+        members::first::adjust_members(member, node).boxed_local(),
         keyspaces::watch_budgets(node, config).boxed_local(),
-        expiry::report(config, &certificates, node).boxed_local(),
-        auth::run(config, gateway).boxed_local(),
+        expiry::report(config, certificates, node).boxed_local(),
         auto_join::run(config, node, was_empty).boxed_local(),
-    ])
-    .map(|(never, ..)| never);
-    let serve_until_stop = async {
-        let stop = stop_requested.await;
-        notify("STOPPING=1");
-        notify(&format!("EXTEND_TIMEOUT_USEC={}", stop_time_max(config).as_micros()));
-        if stop == Stop::TransferLeadership {
-            wait_for_balancers(node, config.node.shutdown_delay_ms, until_stdin_ends).await;
-        }
-        stop
-    };
-    let Either::Left(stop) = either(serve_until_stop, background).await;
-    let ended = either(process::terminated(), running.shut_down(stop)).await;
-    match ended {
-        Either::Left(()) => warn!("received a second stop signal; exiting immediately"),
-        Either::Right(true) => return Ok(()),
-        Either::Right(false) => {
-            warn!("the disk is not responding; exiting without closing the log")
-        }
-    }
-    // Returning would block on the disk. As after a crash, all acknowledged writes are durable.
-    logging::flush();
-    std::process::exit(0)
-}
-
-/// Returns how long a node may take to stop.
-pub(crate) fn stop_time_max(config: &Config) -> Duration {
-    let delay = Duration::from_millis(config.node.shutdown_delay_ms);
-    let timeout = Duration::from_millis(config.node.shutdown_timeout_ms);
-    delay + timeout.max(HANDOVER_MAX) + EXIT_TIME_MAX
-}
-
-/// How a node shuts down.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Stop {
-    /// The other nodes keep running. Transfer leadership first to minimize disruption for clients.
-    TransferLeadership,
-    /// The whole cluster is stopping, so leadership is not transferred.
-    WithCluster,
-}
-
-async fn wait_for_stop_request(until_stdin_ends: bool) -> Stop {
-    match either(process::terminated(), wait_for_stdin_eof(until_stdin_ends)).await {
-        Either::Left(()) => Stop::TransferLeadership,
-        Either::Right(()) => Stop::WithCluster,
-    }
-}
-
-/// Makes the node unready, and lets it serve for the delay or until the next stop request.
-async fn wait_for_balancers(node: &Node, delay_ms: u64, until_stdin_ends: bool) {
-    if delay_ms != 0 {
-        info!(delay_ms, "not ready any more; serving until `node.shutdown_delay_ms` has passed");
-        node.announce_stop();
-        either(wait_for_stop_request(until_stdin_ends), sleep(Duration::from_millis(delay_ms)))
-            .await;
-    }
+    ]);
+    tasks.await.0
 }
 
 /// A started node and its gateway.
@@ -201,35 +227,39 @@ struct Running {
 /// Returns `None` if a stop was requested first.
 async fn start(
     config: &Config,
+    member: &Member,
     encryption: Option<Encryption>,
     certificates: &Certificates,
     was_empty: bool,
-    mut stop_requested: Pin<&mut impl Future<Output = Stop>>,
+    stop_requested: Pin<&mut impl Future<Output = Stop>>,
 ) -> Result<Option<Running>, Failure> {
     // The connection limit depends on the number of log files, so take it before the node adds any.
     let gateway_config = gateway_config(config);
     let mut security = listeners::security_options(config)?;
     security.tls = certificates.listeners();
     let save_file = SavedKeys::of(&config.node.dir);
-    let mut starting = Box::pin(start_node(config, encryption, certificates, save_file.clone()));
-    let Either::Right(node) = either(stop_requested.as_mut(), starting.as_mut()).await else {
+    let mut starting =
+        Box::pin(start_node(config, member, encryption, certificates, save_file.clone()));
+    let mut stop_requested = stop_requested.map(|stop| member.request_stop(stop));
+    let Either::Right(node) = either(&mut stop_requested, starting.as_mut()).await else {
         // No request was served yet, and the next start can use a save file that is still there.
         if save_file.is_removed()
-            && let Either::Right(node) = either(process::terminated(), starting).await
+            && let Either::Right(node) = either(next_signal(member), starting).await
         {
-            either(process::terminated(), node?.stop()).await;
+            either(next_signal(member), node?.stop()).await;
         }
         return Ok(None);
     };
     let node = node?;
     let open_ports = async {
-        if was_empty && config.keyspaces.declared.0.contains_key(SHARED_NAME) {
+        if was_empty && member.number == 0 && config.keyspaces.declared.0.contains_key(SHARED_NAME)
+        {
             // Before any client can write to a keyspace that may be replaced.
             let declared = Box::pin(keyspaces::declare_shared(&node, config));
             let _or_later = timeout(DECLARATION_WAIT_MAX, declared).await;
         }
         let _or_colder = timeout(CONFIRMATION_WAIT_MAX, node.wait_for_saved_keys()).await;
-        listeners::start(config, &node, gateway_config, security).await
+        listeners::start(config, member, &node, gateway_config, security).await
     };
     let ended = match either(stop_requested, open_ports).await {
         Either::Right(Ok(gateway)) => {
@@ -239,10 +269,10 @@ async fn start(
             return Ok(Some(Running { node, gateway }));
         }
         Either::Right(Err(failure)) => Err(failure),
-        Either::Left(_) => Ok(None),
+        Either::Left(()) => Ok(None),
     };
     // The node has removed its save file, so only a clean stop keeps those keys.
-    either(process::terminated(), node.stop()).await;
+    either(next_signal(member), node.stop()).await;
     ended
 }
 
@@ -258,6 +288,7 @@ fn process_memory(config: &Config) -> Option<Box<dyn ProcessMemory>> {
 
 async fn start_node(
     config: &Config,
+    member: &Member,
     encryption: Option<Encryption>,
     certificates: &Certificates,
     save_file: SavedKeys,
@@ -271,8 +302,10 @@ async fn start_node(
     options.default_policy = Some(config.keyspaces.default.eviction.policy());
     options.default_when_full = config.keyspaces.default.when_full.into();
     options.cache_policy = Some(config.keyspaces.cache.eviction.policy());
-    options.memory_pool_bytes = config.memory_pool_bytes();
-    options.process_memory = process_memory(config);
+    options.memory_pool_bytes = member.server_config().memory_pool_bytes();
+    options.process_memory = process_memory(config).map(|process| member.share_memory(process));
+    options.member_count = config.node.members;
+    options.siblings = member.siblings(&config.node.name);
     options.warm_restart = Some(WarmRestartOptions {
         file: Box::new(save_file),
         is_enabled: config.node.warm_restart,
@@ -287,7 +320,10 @@ async fn start_node(
     };
     options.peer_security = certificates.peer_security();
     options.peer_security.set_address_filter(listeners::peer_filter(config));
-    let node = Node::start_with_options(node_config(config, encryption), disk, options).await;
+
+    let mut node_config = node_config(config, encryption);
+    member.share_disk(&mut node_config.engine);
+    let node = Node::start_with_options(node_config, disk, options).await;
     let node = node.map_err(|error| start_failure(config, &error))?;
     // If the disk tier is disabled, discard what an earlier run left there: it would be stale if
     // the tier were enabled again. This must happen after the node has verified that the directory
@@ -300,43 +336,16 @@ async fn start_node(
 
 impl Running {
     /// Stops the node. Returns whether the log was closed.
-    async fn shut_down(self, stop: Stop) -> bool {
+    async fn shut_down(self, member: &Member, stop: Stop) -> bool {
         if stop == Stop::TransferLeadership {
             info!("transferring leadership");
             self.node.drain(DRAIN_MAX).await;
         }
         self.gateway.stop().await;
+        member.end_serving().await;
         let is_closed = self.node.stop().await;
         info!("stopped");
         is_closed
-    }
-}
-
-/// Completes when stdin is closed if `stdin_ends` is set, and never otherwise.
-async fn wait_for_stdin_eof(stdin_ends: bool) {
-    if !stdin_ends {
-        return std::future::pending().await;
-    }
-    // Polling a pipe would need its own reactor. A thread blocked in `read` is cheap and shares no
-    // state with the node.
-    on_thread(|| std::io::copy(&mut std::io::stdin().lock(), &mut std::io::sink()).ok()).await;
-}
-
-/// Sends a state notification to systemd (`Type=notify`) if `NOTIFY_SOCKET` is set. See
-/// sd_notify(3).
-fn notify(state: &str) {
-    let Some(path) = std::env::var_os("NOTIFY_SOCKET") else { return };
-    let sent = UnixDatagram::unbound().and_then(|socket| {
-        let name = path.as_bytes();
-        match name.strip_prefix(b"@") {
-            Some(name) => {
-                socket.send_to_addr(state.as_bytes(), &SocketAddr::from_abstract_name(name)?)
-            }
-            None => socket.send_to(state.as_bytes(), &path),
-        }
-    });
-    if let Err(error) = sent {
-        warn!(%error, "cannot notify the service manager: {state}");
     }
 }
 
@@ -394,7 +403,7 @@ fn boot() -> [u8; 16] {
 fn node_config(config: &Config, encryption: Option<Encryption>) -> NodeConfig {
     let ByteSize(default_memory_bytes) = config.keyspaces.default.memory_max;
     let ByteSize(cache_memory_bytes) = config.keyspaces.cache.memory_max;
-    let members = config.cluster.nodes.iter().map(|member| Member {
+    let members = config.cluster.nodes.iter().map(|member| evenkeel_node::config::Member {
         name: member.name.clone(),
         peer: member.peer.clone(),
         client: member.client.clone(),
@@ -441,7 +450,8 @@ fn node_config(config: &Config, encryption: Option<Encryption>) -> NodeConfig {
 fn gateway_config(config: &Config) -> GatewayConfig {
     let wanted = &config.limits;
     let idle_ms_max = (wanted.idle_ms_max > 0).then_some(wanted.idle_ms_max);
-    let connection_count_highest = descriptors::connection_count_max(config);
+    let connection_count_highest =
+        descriptors::connection_count_max(config).div_ceil(config.node.members.into());
     let mut limits = Limits {
         connection_count_max: wanted.connection_count_max.min(connection_count_highest),
         connection_count_highest,

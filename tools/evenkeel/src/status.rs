@@ -28,6 +28,7 @@ use crate::{listing, memory};
 mod colocation;
 mod conditions;
 mod disk_caches;
+mod servers;
 mod warm_starts;
 
 /// A list of nodes names at most this many.
@@ -152,11 +153,12 @@ pub(crate) fn run(arguments: &StatusArguments) -> Result<(), Failure> {
 fn check_health(status: &ClusterStatus) -> Result<(), Failure> {
     let ClusterStatus { nodes, shard_count, shards_with_leader, .. } = status;
     let mut problems = Vec::new();
-    let unreachable: Vec<&str> =
-        nodes.iter().filter(|node| !node.reachable).map(|node| &*node.name).collect();
+    let servers = servers::group(nodes);
+    let silent = servers.iter().filter_map(|members| members.iter().find(|it| !it.reachable));
+    let unreachable = Vec::from_iter(silent.map(|node| &*node.name));
     if !unreachable.is_empty() {
         let (count, names) = (unreachable.len(), abridged(&unreachable));
-        problems.push(format!("{count} of {} nodes cannot be reached ({names})", nodes.len()));
+        problems.push(format!("{count} of {} nodes cannot be reached ({names})", servers.len()));
     }
     if shards_with_leader < shard_count {
         let count = shard_count - shards_with_leader;
@@ -178,10 +180,11 @@ fn check_health(status: &ClusterStatus) -> Result<(), Failure> {
             problems.push(format!("{count} of {shards} shards of `{name}` have no leader"));
         }
     }
-    let reporters = Vec::from_iter(nodes.iter().filter(|node| !node.conditions().is_empty()));
-    for node in reporters.iter().take(NAMED_COUNT_MAX) {
-        let kinds: BTreeSet<&str> = node.conditions().iter().map(|it| &*it.kind).collect();
-        problems.push(format!("{} reports {}", node.name, Vec::from_iter(kinds).join(", ")));
+    let reports = servers.iter().map(|it| (&it[0].name, conditions::conditions_of(it)));
+    let reporters = Vec::from_iter(reports.filter(|(_, conditions)| !conditions.is_empty()));
+    for (name, conditions) in reporters.iter().take(NAMED_COUNT_MAX) {
+        let kinds: BTreeSet<&str> = conditions.iter().map(|(_, it)| &*it.kind).collect();
+        problems.push(format!("{name} reports {}", Vec::from_iter(kinds).join(", ")));
     }
     if NAMED_COUNT_MAX < reporters.len() {
         problems.push(format!("{} nodes report conditions in all", reporters.len()));
@@ -388,7 +391,7 @@ fn ranges(shards: Vec<Shard>) -> Option<Vec<RangeStatus>> {
 fn format_overview(status: &ClusterStatus) -> String {
     let nodes = &status.nodes;
     let mut text = summary(status);
-    write_nodes(&mut text, status);
+    servers::write(&mut text, status);
     write_memory_shortage(&mut text, nodes);
     write_upgrade(&mut text, status);
 
@@ -427,38 +430,14 @@ fn summary(status: &ClusterStatus) -> String {
         let led = nodes.iter().filter_map(|node| Some(node.details.as_ref()?.shards_led));
         (*shard_count, " in `default`", led.sum())
     };
+    let size = match servers::group(nodes).len() {
+        count if count == nodes.len() => format!("{count} nodes"),
+        count => format!("{count} nodes with {} members", nodes.len()),
+    };
     format!(
-        "{} nodes, {total} shards{scope}, {} with a leader, map epoch {map_epoch}\n\n",
-        nodes.len(),
+        "{size}, {total} shards{scope}, {} with a leader, map epoch {map_epoch}\n\n",
         led.min(total)
     )
-}
-
-fn write_nodes(text: &mut String, status: &ClusterStatus) {
-    let titles = ["node", "address", "leads", "lag", "keys", "memory", "log", "disk", "liveness"];
-    let (mut table, counts) = (vec![titles.map(str::to_owned)], status.counts.as_ref());
-    for NodeStatus { name, address, liveness, details, .. } in &status.nodes {
-        let Some(details) = details else {
-            // Gossip takes a moment to suspect a node that has failed.
-            let liveness = liveness.as_deref().filter(|it| *it != "alive").unwrap_or("unknown");
-            let row = [name, address, "not reachable", "-", "-", "-", "-", "-", liveness];
-            table.push(row.map(str::to_owned));
-            continue;
-        };
-        table.push([
-            name.clone(),
-            address.clone(),
-            counts.map_or(details.shards_led, |it| it.leads(name) as u64).to_string(),
-            details.lag_max.to_string(),
-            details.keys.to_string(),
-            format!("{} of {}", mib(details.memory_bytes), mib(details.memory_bytes_max)),
-            mib(details.log_bytes),
-            details.disk_backend.clone(),
-            liveness.as_deref().unwrap_or("-").to_owned(),
-        ]);
-    }
-    write_table(text, &table);
-    text.push('\n');
 }
 
 /// The first key in a database of the Redis port adds its budget, without an operator's command.

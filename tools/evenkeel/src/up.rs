@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use evenkeel_client::Denial;
 use evenkeel_node::api::{KEYSPACE_DEFAULT, WhenFull};
+use evenkeel_node::config::NODE_COUNT_MAX;
 use evenkeel_runtime::process::{self, Hangups};
 use evenkeel_runtime::{Either, block_on, clock, either, random_u64, sleep};
 use evenkeel_wire::error::ErrorKind;
@@ -44,7 +45,7 @@ const READY_POLL_INTERVAL: Duration = Duration::from_millis(50);
 const READY_MARGIN: Duration = Duration::from_secs(5);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 const WATCH_INTERVAL: Duration = Duration::from_millis(100);
-/// The lowest default of `node.memory_max`.
+/// The lowest default of `node.memory_max`, for each member.
 const MEMORY_MIB_MIN: u64 = 256;
 
 /// Runs the cluster until a termination signal arrives.
@@ -142,11 +143,14 @@ fn plan(arguments: &UpArguments, cluster_dir: &mut ClusterDir) -> Result<Vec<Nod
         Failure::new(Exit::Usage, "cannot configure the nodes").because(&error)
     };
     let redis_port = arguments.redis_port.map(|port| format!("listen.redis=127.0.0.1:{port}"));
-    let flags = [&arguments.settings, redis_port.as_slice()].concat();
+    let members = arguments.members.map(|count| format!("node.members={count}"));
+    let flags = [&arguments.settings, redis_port.as_slice(), members.as_slice()].concat();
     let chosen = user_settings(&flags).map_err(invalid)?;
-    let limit = memory_setting(arguments.nodes, &chosen, cluster_dir);
+    let member_count = count_members(arguments.nodes, &chosen).map_err(invalid)?;
+    let limit = memory_setting(arguments.nodes, member_count, &chosen, cluster_dir);
     let choices = choices(&chosen, arguments).map_err(invalid)?;
-    let addresses = ports::choose(arguments.port, arguments.nodes, choices)?;
+    let addresses = ports::choose(arguments.port, arguments.nodes, member_count, choices)?;
+
     let members = addresses.iter().zip(1..).map(|(it, number)| (format!("node-{number}"), *it));
     let nodes: Vec<String> = members
         .clone()
@@ -164,6 +168,7 @@ fn plan(arguments: &UpArguments, cluster_dir: &mut ClusterDir) -> Result<Vec<Nod
             format!("node.dir={}", cluster_dir.node_dir(&name).join("data").display()),
             format!("listen.resp={client}"),
             format!("listen.peer={peer}"),
+            format!("listen.member_port_step={}", arguments.nodes),
             format!("cluster.id={}", cluster_dir.cluster()),
             format!("cluster.mode={mode}"),
             "cluster.join=[]".to_owned(),
@@ -191,10 +196,22 @@ fn plan(arguments: &UpArguments, cluster_dir: &mut ClusterDir) -> Result<Vec<Nod
     plans.collect::<Result<_, ConfigError>>().map_err(invalid)
 }
 
+/// Returns `node.members`, if the cluster may have that many on each node.
+fn count_members(node_count: u16, chosen: &[Override]) -> Result<u16, ConfigError> {
+    let count = Config::merge(None, chosen)?.node.members.max(1).into();
+    match usize::from(node_count * count) {
+        total if NODE_COUNT_MAX < total => Err(ConfigError::Invalid(format!(
+            "{node_count} nodes with {count} members each are {total}, the maximum is {NODE_COUNT_MAX}"
+        ))),
+        _ => Ok(count),
+    }
+}
+
 /// Returns the default of `node.memory_max`, with which the nodes take half of the machine's memory. A cluster
 /// that was created with only budgets has none.
 fn memory_setting(
     node_count: u16,
+    member_count: u16,
     chosen: &[Override],
     cluster_dir: &mut ClusterDir,
 ) -> Option<String> {
@@ -204,9 +221,8 @@ fn memory_setting(
         cluster_dir.limit_memory();
     }
     let share_mib = (crate::memory_limit::limit_bytes() / 2 / u64::from(node_count)) >> 20;
-    cluster_dir
-        .limits_memory()
-        .then(|| format!("node.memory_max={}MiB", share_mib.max(MEMORY_MIB_MIN)))
+    let least_mib = MEMORY_MIB_MIN * u64::from(member_count);
+    cluster_dir.limits_memory().then(|| format!("node.memory_max={}MiB", share_mib.max(least_mib)))
 }
 
 fn parse(settings: &[String]) -> Result<Vec<Override>, ConfigError> {

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::rc::Rc;
 
-use evenkeel_node::api::redis_port::DATABASE_COUNT;
+use evenkeel_node::api::redis_port::{DATABASE_COUNT, database_name};
 use evenkeel_node::requests::unknown_keyspace;
 use evenkeel_wire::command::{Command, Hello};
 use evenkeel_wire::reply::{Protocol, Reply};
@@ -125,6 +125,12 @@ fn log_in<S: Service>(
     }
     let login = security.log_in(&ctx.client.identity, FrontEnd::Resp, Some(user), secret);
     login.map_err(|denial| error_text(&denial))?;
+
+    let own_keyspace = ctx.client.identity.login().and_then(|it| it.principal.keyspace.clone());
+    if let Some(name) = own_keyspace {
+        let checked = ctx.shared.check_shared_keyspace(ctx.client, &name);
+        checked.inspect_err(|_| security.log_out(&ctx.client.identity))?;
+    }
     enter_initial_keyspace(ctx);
     Ok(())
 }
@@ -154,6 +160,10 @@ pub(super) fn select<S: Service>(ctx: &mut CommandContext<'_, S>, index: i64) ->
     let (service, first) = (&*ctx.shared.service, ctx.client.first_database.borrow());
     match (u8::try_from(index), first.as_deref()) {
         (Ok(database @ ..DATABASE_COUNT), Some(first)) => {
+            let name = database_name(&first.name, database);
+            if let Err(refusal) = ctx.shared.check_shared_keyspace(ctx.client, &name) {
+                return Outcome::error(refusal);
+            }
             ctx.session.select_database(first, database, service)
         }
         (_, Some(_)) => return Outcome::error("ERR DB index is out of range"),

@@ -119,6 +119,9 @@ fn select<S: Service>(ctx: &mut CommandContext<'_, S>) -> Outcome {
     let Some(name) = name else { return Outcome::error(error.to_string()) };
     match ctx.shared.service.keyspace_number(&name) {
         Some(number) => {
+            if let Err(refusal) = ctx.shared.check_shared_keyspace(ctx.client, &name) {
+                return Outcome::error(refusal);
+            }
             ctx.session.select(number);
             Outcome::Reply(Reply::OK)
         }

@@ -141,8 +141,10 @@ fn add_prefix(prefixes: &mut Vec<Bytes>, new: &[u8]) -> Result<(), String> {
     Ok(())
 }
 
-fn redirect<S>(ctx: &CommandContext<'_, S>, id: &[u8]) -> Result<ClientId, String> {
+fn redirect<S: Service>(ctx: &CommandContext<'_, S>, id: &[u8]) -> Result<ClientId, String> {
     let id = parse_integer(id).ok_or_else(|| CommandError::NotInteger.to_string())?;
+    ctx.shared.check_fixed_member(ctx.client, "REDIRECT, unlike tracking with RESP3,")?;
+
     let is_own = |it: &Rc<Client>| {
         it.listener == Listener::Resp && it.identity.user_name() == ctx.client.identity.user_name()
     };

@@ -9,7 +9,7 @@ use crate::api::{Caller, Operation};
 use crate::metrics::requests::Class;
 use crate::rest;
 use crate::security::{Access, Permission};
-use crate::telemetry::{exposition, probes};
+use crate::telemetry::{exposition, members, probes};
 
 /// Returns the routes `/metrics`, `/livez` and `/readyz`.
 pub(crate) fn router() -> Router {
@@ -22,7 +22,11 @@ pub(crate) fn router() -> Router {
 async fn metrics(Extension(caller): Extension<Caller>) -> Response {
     let text = caller.call(Operation { name: "info", class: Class::Monitor }, async |call| {
         call.authorize(Access::Cluster(Permission::Monitor))?;
-        Ok(exposition::render(call.shared()))
+        let own = exposition::render(call.shared());
+        Ok(match call.shared().siblings() {
+            Some(siblings) => members::merge(&own, &siblings.collect_metrics().await),
+            None => own,
+        })
     });
     match text.await {
         Ok(text) => ([(CONTENT_TYPE, exposition::MEDIA_TYPE)], text).into_response(),

@@ -22,7 +22,7 @@ impl<S: Service> Shared<S> {
             first_database: 0,
             policy_name: &settings::policy_name(status),
             conditions: &self.service.conditions(),
-            is_node_ready: self.service.node().is_none_or(|node| node.own_readiness().is_ok()),
+            is_node_ready: self.own_readiness().is_ok(),
             voter_change_count: self.service.node().map_or(0, |node| node.voter_change_count()),
             relayed_member_count: self.service.node().map_or(0, |it| it.relayed_member_count()),
             colocations: &self.service.node().map(|node| node.colocations()).unwrap_or_default(),

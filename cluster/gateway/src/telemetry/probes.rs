@@ -10,6 +10,7 @@ use crate::shared::Shared;
 /// Returns the reason why the node should get no requests now, if there is one. Sends nothing to
 /// other nodes.
 pub(crate) fn readiness(shared: &Shared<Node>) -> Result<(), String> {
+    shared.own_readiness()?;
     shared.service.readiness()
 }
 
@@ -23,7 +24,7 @@ pub(crate) async fn live() -> &'static str {
 pub(crate) async fn ready(Extension(caller): Extension<Caller>, uri: Uri) -> (StatusCode, String) {
     let mut pairs = uri.query().unwrap_or_default().split('&');
     let result = match pairs.any(|pair| pair == "scope=node") {
-        true => caller.shared().service.own_readiness(),
+        true => caller.shared().own_readiness(),
         false => readiness(caller.shared()),
     };
     match result {

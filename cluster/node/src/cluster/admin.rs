@@ -30,6 +30,7 @@ use crate::task::Task;
 use crate::transport::Peers;
 
 mod keyspaces;
+mod members;
 mod nodes;
 mod rebalancer;
 mod redis_port;
@@ -221,7 +222,7 @@ impl Admin {
         self.commit_plan(build).await
     }
 
-    /// Moves all replicas and leaderships off a node, so that it can be removed. Returns once the
+    /// Moves all replicas and leaderships off a node or a server, so that it can be removed. Returns once the
     /// new map is committed. `Decided::stuck` lists the shards that cannot be moved.
     pub(crate) async fn drain_node(self: &Rc<Self>, name: &str) -> Result<Decided, RequestError> {
         self.confirm_map().await?;
@@ -255,7 +256,7 @@ impl Admin {
         .await?;
         self.wait_for_system_voters().await;
         for state in self.shard_states_of(self.context.default_shards()).await {
-            if state.leader.as_deref() == Some(name) {
+            if state.leader.is_some_and(|leader| self.placement.map().is_part_of(&leader, name)) {
                 // If no voter can take over now, leadership moves when this node stops being a
                 // voter.
                 let result =
@@ -282,7 +283,7 @@ impl Admin {
         let left_out = |map: &PlacementMap| {
             let named = without.iter().map(|name| self.placement.replica_named(name));
             let mut without: Vec<ReplicaId> = named.collect::<Result<_, _>>()?;
-            if without.len() == map.nodes().len() {
+            if map.servers().all(|first| without.contains(&first.replica)) {
                 return Err(ErrorKind::Rejected.error("all nodes are excluded"));
             }
             let members = map.nodes().iter().map(|node| node.replica);
@@ -378,7 +379,7 @@ impl Admin {
         without: &[String],
     ) -> Result<(), RequestError> {
         let is_eligible = |name: &&String| {
-            !without.contains(name)
+            !without.iter().any(|excluded| self.placement.map().is_part_of(name, excluded))
                 && (**name == self.context.config().name || self.peers.is_connected(name))
         };
         let candidate = |state: ShardState| {

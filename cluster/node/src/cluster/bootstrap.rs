@@ -476,8 +476,12 @@ async fn send_join(
     join: Join,
 ) -> Option<JoinReply> {
     let exchange = async {
-        let stream = TcpStream::connect(address).await.ok()?;
-        let (stream, channel) = security.connect(name, stream).await.ok()?;
+        // A node looks for another process with its own name, which is no sibling.
+        let sibling = security.connect_sibling(name, Some(address)).filter(|_| name != config.name);
+        let (stream, channel) = match sibling {
+            Some(opened) => opened.ok()?,
+            None => security.connect(name, TcpStream::connect(address).await.ok()?).await.ok()?,
+        };
         let (mut reader, mut writer) = stream.into_split();
         let me = NodeIdentity {
             cluster: config.cluster.id,

@@ -190,7 +190,8 @@ impl Membership {
             (map.node(self.context.replica()).is_some(), map.epoch())
         };
         match self.removed_us.get() {
-            _ if is_member => self.removed_us.set(None),
+            // The server ends a retired member, and keeps running.
+            _ if is_member || self.placement.is_retired() => self.removed_us.set(None),
             None => {
                 tracing::warn!(epoch, "this node is no longer in the placement map");
                 self.removed_us.set(Some(now));

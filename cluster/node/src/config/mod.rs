@@ -2,11 +2,14 @@
 
 use std::io::{self, Read, Write};
 use std::net::SocketAddr;
+use std::pin::Pin;
+use std::rc::Rc;
 use std::time::Duration;
 
 pub use evenkeel_core::placement::catalog::NodeProfile;
 use evenkeel_core::placement::catalog::WhenFull;
 use evenkeel_engine::store::{Eviction, EvictionPolicy};
+use evenkeel_runtime::net::{TcpListener, TcpStream};
 
 pub use self::endpoint::Endpoint;
 pub(crate) use self::endpoint::Lookup;
@@ -122,6 +125,49 @@ pub struct StartOptions {
     /// The node opens no socket. It does not start if its cluster has other members, or if its log is corrupt.
     #[doc(hidden)]
     pub is_alone: bool,
+    /// The configured number of members of this node's server. 0 means 1.
+    #[doc(hidden)]
+    pub member_count: u8,
+    /// Without it, the node reaches the other members of its server as it reaches any peer.
+    #[doc(hidden)]
+    pub siblings: Option<Siblings>,
+}
+
+/// How a node works with the other members in its process.
+#[doc(hidden)]
+pub struct Siblings {
+    /// Has their connections to this node. These need no TLS and pass the firewall.
+    pub listener: TcpListener,
+    pub connect: SiblingConnector,
+    /// The node polls it once it has loaded its keys, and answers no peer until it completes. Otherwise it could take
+    /// over the cache shards of a sibling that is still loading them.
+    pub all_loaded: Pin<Box<dyn Future<Output = ()>>>,
+}
+
+/// Connects to a sibling. Returns `None` if the name is that of another server. An empty name stands for any node at
+/// the address.
+#[doc(hidden)]
+pub type SiblingConnector = Rc<dyn Fn(&str, Option<SocketAddr>) -> Option<io::Result<TcpStream>>>;
+
+/// What the stores of a node have and need, in bytes.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, Default)]
+pub struct PoolUsage {
+    pub stored_bytes: u64,
+    /// The part of that which they can give up.
+    pub evictable_bytes: u64,
+    /// What large work is waiting for, or has reserved.
+    pub claimed_bytes: u64,
+}
+
+/// A node's part of a pool that it shares with its siblings.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy)]
+pub struct PoolShare {
+    /// The most that its stores may have now.
+    pub allowed_bytes: u64,
+    /// The sum over all members.
+    pub total: PoolUsage,
 }
 
 /// The memory of the process in which a node runs.
@@ -147,6 +193,13 @@ pub trait ProcessMemory {
     /// Tells the process by how much it is below its target.
     fn adapt_to(&self, spare_bytes: u64) {
         let _unused = spare_bytes;
+    }
+
+    /// Tells the siblings what this node uses of their pool of `pool_bytes`, in a process of `charged_bytes`. Returns
+    /// `None` if the node has none.
+    fn share(&self, usage: PoolUsage, pool_bytes: u64, charged_bytes: u64) -> Option<PoolShare> {
+        let _unused = (usage, pool_bytes, charged_bytes);
+        None
     }
 }
 

@@ -61,12 +61,17 @@ impl ClusterChecks {
     /// names no node, because clients see it without a login.
     pub(crate) fn check_quorum(&self) -> Result<(), String> {
         let map = self.placement.map();
-        let reachable = map.nodes().iter().filter(|it| self.placement.is_responsive(it.replica));
-        let (reachable, count) = (reachable.count(), map.nodes().len());
+        let reachable = self.count_reachable_servers();
+        let count = map.servers().count();
         if reachable <= count / 2 && !self.reaches_most_voters() {
             return Err(format!("no quorum: the node reaches {reachable} of {count} members"));
         }
         Ok(())
+    }
+
+    fn count_reachable_servers(&self) -> usize {
+        let map = self.placement.map();
+        map.servers().filter(|first| self.placement.is_responsive(first.replica)).count()
     }
 
     fn reaches_most_voters(&self) -> bool {
@@ -90,8 +95,13 @@ impl ClusterChecks {
         let down = map.nodes().iter().filter(|node| !self.placement.is_responsive(node.replica));
         let mut down: Vec<&str> = down.map(|node| &*node.name).collect();
         down.sort_unstable();
+        // A server that is down is reported once.
+        let silent = down.clone();
+        down.retain(|name| !map.is_further_member(name) || !silent.contains(&map.server_of(name)));
         let mut findings: Vec<Finding> = down.iter().map(|name| self.peer_down(name)).collect();
-        let (count, reachable) = (map.nodes().len(), map.nodes().len() - down.len());
+
+        let count = map.servers().count();
+        let reachable = self.count_reachable_servers();
         if reachable <= count / 2 && !self.reaches_most_voters() {
             let message = format!(
                 "no quorum: `{}` reaches {reachable} of {count} members, including itself, and a \

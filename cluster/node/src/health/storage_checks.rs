@@ -82,7 +82,7 @@ impl StorageChecks {
         }
         let config = self.context.config();
         let (name, used) = (&config.name, self.storage.engine().status().segment_bytes);
-        let (limit, remedy) = match config.engine.log_size_max {
+        let (limit, remedy) = match self.storage.engine().size_max() {
             0 => (String::new(), "add disk space"),
             max => (format!(" of {max} (`storage.disk_bytes_max`)"), "raise the limit"),
         };

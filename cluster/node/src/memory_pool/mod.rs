@@ -76,7 +76,8 @@ impl MemoryPool {
     pub(crate) fn divide_evenly(&self) {
         let Some(pool_bytes) = self.context.settings().pool_bytes() else { return };
         let stores = self.storage.stores();
-        let part = pool_bytes / stores.ids().count() as u64;
+        let part =
+            pool_bytes / u64::from(self.context.member_count()) / stores.ids().count() as u64;
         for id in stores.ids() {
             let budget = self.context.settings().of(id.keyspace).budget;
             stores.get_mut(id).resize(part.min(budget.unwrap_or(u64::MAX)));

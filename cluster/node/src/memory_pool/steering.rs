@@ -12,7 +12,7 @@ use evenkeel_core::planted::PlantedBug;
 use evenkeel_core::probes::Probe;
 use evenkeel_runtime::clock::monotonic_us;
 
-use crate::config::ProcessMemory;
+use crate::config::{PoolShare, PoolUsage, ProcessMemory};
 use crate::work_memory::{Stores, WorkMemory};
 
 /// The stores keep one part in this many of the pool, whatever else the process has.
@@ -65,14 +65,23 @@ impl Steering {
             charged_bytes = self.process.charged_bytes(stored_bytes);
         }
 
-        let allowed_bytes = allowed_at(charged_bytes).max(pool_bytes / KEPT_PARTS);
+        let kept_bytes = pool_bytes / KEPT_PARTS;
+        let usage = PoolUsage {
+            stored_bytes,
+            evictable_bytes: stores.evictable_bytes,
+            claimed_bytes: self.work.claimed_bytes(),
+        };
+        let alone =
+            PoolShare { allowed_bytes: allowed_at(charged_bytes).max(kept_bytes), total: usage };
+        let PoolShare { allowed_bytes, total } =
+            self.process.share(usage, pool_bytes, charged_bytes).unwrap_or(alone);
         Probe::PoolLowered.reach_if(|| allowed_bytes < pool_bytes && allowed_bytes < stored_bytes);
         self.allowed_bytes.set(Some(allowed_bytes).filter(|bytes| *bytes < pool_bytes));
         self.spare_bytes.set(self.process.target_bytes().saturating_sub(charged_bytes));
         self.process.adapt_to(target_bytes.saturating_sub(charged_bytes));
 
         let evictable_bytes =
-            stores.evictable_bytes.min(stored_bytes.saturating_sub(pool_bytes / KEPT_PARTS));
+            total.evictable_bytes.min(total.stored_bytes.saturating_sub(kept_bytes));
         self.work.report(Stores { evictable_bytes, ..stores }, charged_bytes);
     }
 

@@ -236,6 +236,13 @@ impl Placement {
         self.map().node(self.context.replica()).is_none()
     }
 
+    /// Returns whether this node was removed as a further member, and its server is still in the map.
+    pub(crate) fn is_retired(&self) -> bool {
+        let map = self.map();
+        let name = &self.context.config().name;
+        map.node_named(name).is_none() && map.is_further_member(name)
+    }
+
     /// Sends the map to a peer that is no longer in it, so that the peer learns of its removal.
     fn notify_if_removed(&self, from: ReplicaId, name: &str, epoch: u64) {
         let map = self.map();

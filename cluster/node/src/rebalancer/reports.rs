@@ -148,7 +148,7 @@ impl RebalancerReports {
     fn own_readiness(&self, backoff: &mut StorageBackoff) -> Readiness {
         let (mut status, mut readiness) = (NodeStatus::default(), Readiness::default());
         self.storage.report(&mut status);
-        let limit = self.context.config().engine.log_size_max;
+        let limit = self.storage.engine().size_max();
         // A cache on disk makes room for new replicas.
         let kept_bytes = status.log_live_bytes - self.storage.cached_bytes();
         readiness.is_full = limit != 0 && limit / 100 * LIVE_PERCENT_MAX < kept_bytes;

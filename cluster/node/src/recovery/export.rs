@@ -34,6 +34,7 @@ use crate::state_machine::is_expired;
 use crate::storage;
 
 mod intents;
+mod members;
 mod multi_master;
 mod ranges;
 mod rebuild;
@@ -58,6 +59,8 @@ pub struct Export {
     ranges: BTreeMap<KeyspaceId, ranges::ExportedRanges>,
     decisions: intents::Decisions,
     report: LogReport,
+    /// The logs of the server's further members.
+    further: Vec<Export>,
 }
 
 /// What replay found out about the log as a whole.
@@ -148,6 +151,7 @@ impl Export {
             ranges: BTreeMap::new(),
             decisions: Default::default(),
             report,
+            further: Vec::new(),
         })
     }
 
@@ -188,12 +192,12 @@ impl Export {
         self.keyspace_shard(DEFAULT_ID, shard, write).await
     }
 
-    /// Like `shard`, for any durable keyspace. The shards of a keyspace that this node has not opened
-    /// yet are empty. A multi-master keyspace is exported as the one shard 0.
-    pub async fn keyspace_shard<E>(
+    /// Exports a shard from this member's log. Of a multi-master keyspace it takes the shards that `is_wanted` accepts.
+    async fn own_shard<E>(
         &mut self,
         keyspace: KeyspaceId,
         shard: u32,
+        is_wanted: impl Fn(u16) -> bool,
         mut write: impl FnMut(&[u8]) -> Result<(), E>,
     ) -> Result<ShardReport, E> {
         let number = Shards::by_hash(keyspace, 0).groups().start + shard;
@@ -204,6 +208,7 @@ impl Export {
         let mut report = self.placement_of(number);
         if let Some((map, entry)) = self.map.as_ref().zip(entry.as_ref()) {
             report = multi_master::placement_of(map, entry, ReplicaId(self.report.identity.node));
+            report.missing_shards.retain(|shard| is_wanted(*shard));
         }
         if !self.stores.contains_key(&self.store_of(number)) {
             return Ok(report);
@@ -246,10 +251,12 @@ impl Export {
         }
         keys.retain(|key| !is_expired(key.expires_at_ms, report.time_ms));
         keys.sort_unstable_by_key(|key| key.pointer);
-        if entry.is_some() {
+        if let Some(entry) = &entry {
             report.uncommitted_count = 0; // This node is the only voter of its private group.
+            keys.retain(|key| multi_master::shard_of(entry, &key.key).is_none_or(&is_wanted));
         }
         self.copy_values(shard, entry.as_ref(), &keys, &mut report, &mut write).await?;
+        report.missing_shards.retain(|shard| is_wanted(*shard));
         Ok(report)
     }
 
@@ -262,9 +269,10 @@ impl Export {
         let Some(map) = &self.map else { return ShardReport::default() };
         let voters = &shard_voters(map, number).expect("the shard exists").voters;
         let nodes = voters.iter().filter_map(|voter| map.node(*voter));
+        let own = ReplicaId(self.report.identity.node);
         ShardReport {
             voters: nodes.map(|node| node.name.clone()).collect(),
-            is_voter: Some(voters.contains(&ReplicaId(self.report.identity.node))),
+            is_voter: Some(voters.iter().any(|voter| map.are_siblings(*voter, own))),
             ..ShardReport::default()
         }
     }

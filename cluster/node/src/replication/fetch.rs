@@ -287,7 +287,8 @@ impl ValueFetcher {
         match self.fetch_from_replicas(number, lost).await {
             PeerValue::Value(value) => Ok(value),
             PeerValue::AllCorrupt
-                if self.placement.map().nodes().len() == 1 || self.placement.is_private(number) =>
+                if self.placement.map().servers().count() == 1
+                    || self.placement.is_private(number) =>
             {
                 Err(Unserved::ValueLost)
             }

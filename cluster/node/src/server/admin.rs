@@ -19,6 +19,12 @@ impl Node {
         self: Rc<Node>,
         operation: Operation,
     ) -> Result<Operated, RequestError> {
+        if let Operation::Drain { node } | Operation::Join { node } | Operation::Remove { node } =
+            &operation
+        {
+            self.admin.check_is_server(node)?;
+        }
+
         match operation {
             Operation::Shards => Ok(Operated::Shards(self.admin.shard_states().await)),
             Operation::Transfer { shard, to } => {

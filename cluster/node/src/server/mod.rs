@@ -57,6 +57,7 @@ mod redis_nodes;
 mod redis_port;
 mod runs;
 mod scripts;
+mod siblings;
 mod startup;
 mod status;
 mod system;
@@ -157,7 +158,7 @@ impl Node {
         self.announce_stop();
         self.context.begin_stop();
         let will_save = self.warm_restart.begin_stop();
-        if self.placement.map().nodes().len() == 1 {
+        if self.placement.map().servers().count() == 1 {
             return;
         }
         self.primary_replica.host.begin_stop(will_save);

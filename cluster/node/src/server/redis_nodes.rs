@@ -166,7 +166,7 @@ impl Node {
             let host = offer.sentinel_host.or_else(|| redis.host.clone());
             let sentinel = sentinel_port.map(|port| AnnouncedAddress { host, port });
 
-            let is_this_node = name == self.context.config().name;
+            let is_this_node = map.is_part_of(&self.context.config().name, &name);
             let is_usable = is_this_node
                 || redis.host.is_some() && !self.primary_replica.host.has_failed(member.replica);
             let replica_id = member.replica.0;

@@ -28,7 +28,9 @@ use crate::server::Node;
 use crate::server::wiring::assemble;
 use crate::state_machine::{MetaRecord, meta_record};
 use crate::storage::{new_store, to_log_record};
-use crate::transport::{ListenerState, NodeIdentity, Phase, Security, run_listener};
+use crate::transport::{
+    ListenerState, NodeIdentity, Phase, Security, run_listener, serve_siblings,
+};
 
 /// The opened engine and the state from which a node is built.
 pub(super) struct StartupState {
@@ -97,24 +99,20 @@ impl Node {
         options.profile.validate().map_err(|it| NodeError::Config { problem: it.to_string() })?;
         let cluster = config.cluster.id;
         let me = NodeIdentity { cluster, replica: ReplicaId(0), name: config.name.clone() };
-        let security = Security::new(options.peer_security);
+        let connector = options.siblings.as_ref().map(|siblings| Rc::clone(&siblings.connect));
+        let security = Security::new(options.peer_security).with_siblings(connector);
         let listener_state = Rc::new(ListenerState::new(me, security.clone()));
         if !options.is_alone {
-            let listener = TcpListener::bind(config.listen_peer)
-                .await
-                .map_err(|source| NodeError::Listen { address: config.listen_peer, source })?;
-            drop(runtime::spawn(run_listener(Rc::clone(&listener_state), listener)));
+            listen(&config, &listener_state).await?;
         }
+        let all_loaded = options.siblings.map(|siblings| {
+            drop(runtime::spawn(serve_siblings(Rc::clone(&listener_state), siblings.listener)));
+            siblings.all_loaded
+        });
 
-        let pool_bytes = options.memory_pool_bytes.filter(|_| config.default_memory_bytes == 0);
-        let mut store = new_store(
-            Shards::of_default(config.cluster.shard_count),
-            pool_bytes.unwrap_or(config.default_memory_bytes),
-            config.default_eviction,
-        );
-        if config.default_ordered {
-            store.enable_ordered_index(); // Must precede recovery, which inserts keys.
-        }
+        let member_count = options.member_count.max(1);
+        let pool_share = options.memory_pool_bytes.map(|bytes| bytes / u64::from(member_count));
+        let mut store = default_store(&config, pool_share);
         let areas = disk.areas().map_err(|source| NodeError::Config {
             problem: format!("the data directory cannot be listed: {source}"),
         })?;
@@ -142,6 +140,7 @@ impl Node {
         if let Some(process) = options.process_memory {
             node.memory_pool.steer_by(process);
         }
+        node.context.set_member_count(member_count);
         node.context.set_pipeline_ordering(options.pipeline_ordering);
         node.configure_built_in(options.default_ttls_ms, options.cache_policy);
         node.configure_default(options.default_policy, options.default_when_full);
@@ -153,6 +152,9 @@ impl Node {
             }
         }
         node.restore_caches(options.cache_disk, options.warm_restart).await?;
+        if let Some(all_loaded) = all_loaded {
+            all_loaded.await;
+        }
         drop(runtime::spawn(Rc::clone(&node.groups).run_engine()));
         node.warm_restart.invalidate_file().await;
         node.memory_pool.tick();
@@ -211,6 +213,28 @@ impl Node {
             self.cache.apply_settings();
         }
     }
+}
+
+async fn listen(config: &NodeConfig, state: &Rc<ListenerState<Node>>) -> Result<(), NodeError> {
+    let address = config.listen_peer;
+    let listener = TcpListener::bind(address).await;
+    let listener = listener.map_err(|source| NodeError::Listen { address, source })?;
+    drop(runtime::spawn(run_listener(Rc::clone(state), listener)));
+    Ok(())
+}
+
+/// Returns the empty store of `default`. Without a budget, it may take `pool_bytes` until the pool is divided.
+fn default_store(config: &NodeConfig, pool_bytes: Option<u64>) -> Store {
+    let pool_bytes = pool_bytes.filter(|_| config.default_memory_bytes == 0);
+    let mut store = new_store(
+        Shards::of_default(config.cluster.shard_count),
+        pool_bytes.unwrap_or(config.default_memory_bytes),
+        config.default_eviction,
+    );
+    if config.default_ordered {
+        store.enable_ordered_index(); // Must precede recovery, which inserts keys.
+    }
+    store
 }
 
 /// Initializes an empty disk, and waits until the bootstrap record is durable.

@@ -339,7 +339,7 @@ impl Storage {
         status.log_bytes = engine.segment_bytes;
         status.log_segments = engine.segments;
         status.log_segments_free = engine.segments_free;
-        status.log_live_bytes = self.all_stores().live_total().bytes;
+        status.log_live_bytes = self.live_log_bytes();
         status.log_room_bytes = engine.room_bytes;
         status.checkpoints = engine.checkpoints;
         status.flushes = engine.flushes;
@@ -351,6 +351,10 @@ impl Storage {
         status.log_compressed_in_vain = engine.compressed_in_vain;
         status.log_encryption_key = engine.key.map(|key| key.to_string()).unwrap_or_default();
         status.disk_backend = engine.disk.to_string();
+    }
+
+    pub(crate) fn live_log_bytes(&self) -> u64 {
+        self.all_stores().live_total().bytes
     }
 
     pub(crate) fn read_latency(&self) -> LatencyHistogram {

@@ -349,7 +349,7 @@ impl Quota {
         } else {
             ("writes and deletes are refused, reads still work", "retry shortly")
         };
-        ErrorKind::DiskFull.reply(match self.context.config().engine.log_size_max {
+        ErrorKind::DiskFull.reply(match engine.size_max() {
             0 => format!(
                 "the disk of node `{name}` is full (the log takes {used} bytes): {refused}; add \
                  disk space, or {remedy}"

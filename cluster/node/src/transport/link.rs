@@ -145,7 +145,7 @@ pub(crate) struct Peers {
     by_replica: RefCell<BTreeMap<ReplicaId, Rc<Link>>>,
     /// The links to the members of the current placement map.
     member_links: RefCell<Vec<Rc<Link>>>,
-    /// The links to the other voters of a sparse cluster, or else `member_links`.
+    /// The links to the first members of the other servers. In a sparse cluster, only those to the voters.
     reference_links: RefCell<Vec<Rc<Link>>>,
     by_name: RefCell<BTreeMap<String, Rc<Link>>>,
     map_epoch: Cell<u64>,
@@ -336,7 +336,12 @@ impl Peers {
             }
             let is_permanent = map.contacts_all(self.me.replica) || map.contacts_all(node.replica);
             link.set_on_demand(!is_permanent, self.started.get());
-            if !map.is_sparse() || voters.contains(node.replica) {
+            let is_reference = match map.is_sparse() {
+                true => voters.contains(node.replica),
+                false => !map.is_further_member(&node.name),
+            };
+            // A sibling has the same clock and the same network.
+            if is_reference && !map.are_siblings(node.replica, self.me.replica) {
                 reference_links.push(Rc::clone(&link));
             }
             member_links.push(Rc::clone(&link));

@@ -24,7 +24,7 @@ use crate::context::PLACEMENT_GROUP;
 use crate::diagnostics::observe::{Fact, observe};
 use crate::transport::link::{Connection, Link, NodeIdentity, Peers, encode};
 use crate::transport::rollback_guard::RollbackGuard;
-use crate::transport::security::Security;
+use crate::transport::security::{Origin, Security};
 
 pub(crate) use self::refusals::Refusals;
 
@@ -366,16 +366,7 @@ pub(crate) async fn run_listener<H: PeerHandler>(
         match listener.accept().await {
             Ok((_, address)) if !state.security.admits(address.ip()) => (),
             Ok((stream, _)) if state.connections.get() < CONNECTION_COUNT_MAX => {
-                state.connections.set(state.connections.get() + 1);
-                let number = state.accepted.get() + 1;
-                state.accepted.set(number);
-                let state = Rc::clone(&state);
-                drop(runtime::spawn(async move {
-                    if let Err(reason) = serve(&state, stream, number).await {
-                        tracing::debug!(reason, "closed a peer connection");
-                    }
-                    state.connections.set(state.connections.get() - 1);
-                }));
+                spawn_connection(&state, stream, Origin::Network);
             }
             Ok(_) => tracing::warn!("refused a peer connection: too many are open"),
             Err(error) => {
@@ -386,14 +377,43 @@ pub(crate) async fn run_listener<H: PeerHandler>(
     }
 }
 
+/// Like `run_listener`, for the connections of the other members in this process.
+pub(crate) async fn serve_siblings<H: PeerHandler>(
+    state: Rc<ListenerState<H>>,
+    listener: TcpListener,
+) {
+    while let Ok((stream, _)) = listener.accept().await {
+        spawn_connection(&state, stream, Origin::Sibling);
+    }
+}
+
+fn spawn_connection<H: PeerHandler>(
+    state: &Rc<ListenerState<H>>,
+    stream: TcpStream,
+    origin: Origin,
+) {
+    state.connections.set(state.connections.get() + 1);
+    let number = state.accepted.get() + 1;
+    state.accepted.set(number);
+
+    let state = Rc::clone(state);
+    drop(runtime::spawn(async move {
+        if let Err(reason) = serve(&state, stream, origin, number).await {
+            tracing::debug!(reason, "closed a peer connection");
+        }
+        state.connections.set(state.connections.get() - 1);
+    }));
+}
+
 /// Serves one connection until it ends. An error is the reason for closing it.
 async fn serve<H: PeerHandler>(
     state: &ListenerState<H>,
     stream: TcpStream,
+    origin: Origin,
     number: u64,
 ) -> Result<(), String> {
     let mut buffer = BytesMut::new();
-    let mut connection = Connection::of(state.security.accept(stream, &mut buffer).await?);
+    let mut connection = Connection::of(state.security.accept(stream, origin, &mut buffer).await?);
     let hello = match state.read_opening(&mut connection, &mut buffer).await? {
         Opening::Hello(hello) => hello,
         Opening::Relay(relay) => {

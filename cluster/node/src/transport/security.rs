@@ -1,7 +1,7 @@
 //! Applies `PeerSecurity` to connections in both directions, and records why one is refused.
 //!
 //! **Invariant.** On a TLS connection, the other side acts only under a node name that is in its
-//! certificate. The exception is a member that relays a connection whose certificate it has checked.
+//! certificate, or as a member of that server. The exception is a member that relays a connection whose certificate it has checked.
 
 use std::cell::Cell;
 use std::io;
@@ -10,12 +10,13 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::BytesMut;
+use evenkeel_core::placement::servers::split_name;
 use evenkeel_runtime as runtime;
 use evenkeel_runtime::net::TcpStream;
 use evenkeel_runtime::tls::{Accepted, NodeTls};
 use evenkeel_wire::peer::{self, AnyMessage, Message as Frame};
 
-use crate::config::{PeerSecurity, PeerTls};
+use crate::config::{PeerSecurity, PeerTls, SiblingConnector};
 use crate::transport::listener::Refusals;
 
 /// A TLS handshake must complete within this time.
@@ -41,11 +42,21 @@ pub(crate) struct Security {
     settings: PeerSecurity,
     refusals: Rc<Refusals>,
     handshake_count: Rc<Cell<usize>>,
+    siblings: Option<SiblingConnector>,
+}
+
+/// Where the other end of a connection is.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Origin {
+    Network,
+    /// It is in this process, so no setting restricts the connection.
+    Sibling,
 }
 
 /// How a connection was opened, so that it can be checked against later settings.
 pub(crate) struct Channel {
     address: SocketAddr,
+    origin: Origin,
     is_tls: bool,
     /// The node names in the certificate of an inbound TLS connection.
     names: Vec<String>,
@@ -56,7 +67,25 @@ pub(crate) struct Channel {
 
 impl Security {
     pub(crate) fn new(settings: PeerSecurity) -> Security {
-        Security { settings, refusals: Rc::new(Refusals::new()), handshake_count: Rc::default() }
+        let refusals = Rc::new(Refusals::new());
+        Security { settings, refusals, handshake_count: Rc::default(), siblings: None }
+    }
+
+    pub(crate) fn with_siblings(self, siblings: Option<SiblingConnector>) -> Security {
+        Security { siblings, ..self }
+    }
+
+    /// Connects to a node in this process. Returns `None` for any other.
+    pub(crate) fn connect_sibling(
+        &self,
+        name: &str,
+        address: Option<SocketAddr>,
+    ) -> Option<io::Result<(TcpStream, Channel)>> {
+        let opened = self.siblings.as_ref()?(name, address)?.map(|stream| {
+            let channel = Channel { origin: Origin::Sibling, ..self.channel(&stream) };
+            (stream, channel)
+        });
+        Some(opened)
     }
 
     pub(crate) fn refusals(&self) -> &Rc<Refusals> {
@@ -76,7 +105,7 @@ impl Security {
     ) -> io::Result<(TcpStream, Channel)> {
         let (channel, settings) = (self.channel(&stream), self.settings.tls());
         let Some(tls) = settings.outbound() else { return Ok((stream, channel)) };
-        let handshake = runtime::timeout(HANDSHAKE_TIMEOUT, tls.connect(name, stream)).await;
+        let handshake = runtime::timeout(HANDSHAKE_TIMEOUT, connect_tls(tls, name, stream)).await;
         let stream = handshake
             .map_err(|_| io::ErrorKind::TimedOut)?
             .inspect_err(|error| self.record_outbound_error(name, &channel, error))?;
@@ -117,10 +146,15 @@ impl Security {
     pub(super) async fn accept(
         &self,
         stream: TcpStream,
+        origin: Origin,
         buffer: &mut BytesMut,
     ) -> Result<(TcpStream, Channel), String> {
-        let (channel, settings) = (self.channel(&stream), self.settings.tls());
-        let Some(tls) = settings.inbound() else { return Ok((stream, channel)) };
+        let channel = Channel { origin, ..self.channel(&stream) };
+        let settings = self.settings.tls();
+        let Some(tls) = settings.inbound().filter(|_| origin == Origin::Network) else {
+            return Ok((stream, channel));
+        };
+
         let address = channel.address.ip();
         // Boxed, because the state of a handshake is larger than that of a connection.
         match Box::pin(self.handshake(tls, stream)).await? {
@@ -154,7 +188,7 @@ impl Security {
     /// Checks that the other side of an inbound connection may act as the node `name`.
     pub(super) fn check_name(&self, channel: &Channel, name: &str) -> Result<(), String> {
         match channel.names.first() {
-            Some(other) if !channel.names.iter().any(|certified| certified == name) => {
+            Some(other) if !covers(&channel.names, name) => {
                 let reason = format!(
                     "its certificate is for the node `{other:.255}`; give it a certificate for its \
                      own `node.name`"
@@ -220,6 +254,7 @@ impl Security {
     fn channel(&self, stream: &TcpStream) -> Channel {
         Channel {
             address: stream.peer_addr(),
+            origin: Origin::Network,
             is_tls: false,
             names: Vec::new(),
             trust_generation: self.settings.trust_generation(),
@@ -232,11 +267,31 @@ impl Security {
     fn has_changed_for(&self, channel: &Channel) -> bool {
         let generation = self.settings.generation();
         channel.checked_generation.replace(generation) != generation
+            && channel.origin == Origin::Network
     }
 
     fn is_distrusted(&self, channel: &Channel) -> bool {
         channel.is_tls && channel.trust_generation != self.settings.trust_generation()
     }
+}
+
+/// Like `NodeTls::connect`, but accepts the certificate of a member's server.
+async fn connect_tls(tls: &NodeTls, name: &str, stream: TcpStream) -> io::Result<TcpStream> {
+    if split_name(name).1 == 0 {
+        return tls.connect(name, stream).await;
+    }
+
+    let stream = tls.connect("", stream).await?;
+    let names = tls.node_names(&stream);
+    if !covers(&names, name) {
+        let message = format!("the certificate is for the node `{}`", names.join("`, `"));
+        return Err(io::Error::new(io::ErrorKind::InvalidData, message));
+    }
+    Ok(stream)
+}
+
+fn covers(certified_names: &[String], name: &str) -> bool {
+    certified_names.iter().any(|certified| certified == name || certified == split_name(name).0)
 }
 
 impl Default for Security {

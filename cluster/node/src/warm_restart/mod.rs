@@ -194,7 +194,7 @@ impl WarmRestart {
     }
 
     fn is_clock_trusted(&self) -> bool {
-        self.context.clock().is_checked() || self.placement.map().nodes().len() == 1
+        self.context.clock().is_checked() || self.placement.map().servers().count() == 1
     }
 
     /// Returns a time by which keys have certainly expired.

@@ -10,7 +10,7 @@ use evenkeel_runtime::{block_on, sleep};
 use evenkeel_wire::reply::Reply;
 use serde::Serialize;
 
-use super::{POLL_INTERVAL, Report, drain, open, rebalancer, show};
+use super::{POLL_INTERVAL, Report, drain, is_part_of, open, rebalancer, show};
 use crate::arguments::ClusterTarget;
 use crate::connection::Connection;
 use crate::connection::replies::{Info, field, integer, list, string};
@@ -166,11 +166,12 @@ async fn connect_to_other_node(
     mut connection: Connection,
     name: &str,
 ) -> Result<Connection, Failure> {
-    if Info::of(connection.call(&[b"INFO", b"evenkeel"]).await?)?.word("node_name") != name {
+    let connected = Info::of(connection.call(&[b"INFO", b"evenkeel"]).await?)?.word("node_name");
+    if !is_part_of(&connected, name) {
         return Ok(connection);
     }
     let nodes = list_nodes(&mut connection).await?;
-    for node in nodes.iter().filter(|node| node.name != name && node.connected) {
+    for node in nodes.iter().filter(|node| !is_part_of(&node.name, name) && node.connected) {
         // Behind a tunnel, the advertised address may belong to a different cluster.
         let is_same = |theirs: Vec<Node>| {
             let identity = |node: &Node| (node.id.clone(), node.peer.clone());

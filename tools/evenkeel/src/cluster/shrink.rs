@@ -3,7 +3,7 @@
 use evenkeel_runtime::block_on;
 
 use super::members::{self, list_nodes};
-use super::{drain, open};
+use super::{drain, is_part_of, open};
 use crate::arguments::ClusterTarget;
 use crate::failure::{Exit, Failure};
 use crate::output::print_notice;
@@ -17,7 +17,12 @@ pub(super) fn run(target: &ClusterTarget, keep: &[String]) -> Result<(), Failure
             return Err(Failure::new(Exit::Failed, message).hint("See `evenkeel cluster nodes`."));
         }
     }
-    for node in nodes.iter().rev().filter(|node| !keep.contains(&node.name)) {
+    // The further members leave with their server.
+    let is_server = |node: &&members::Node| {
+        nodes.iter().all(|other| other.name == node.name || !is_part_of(&node.name, &other.name))
+    };
+    let is_kept = |node: &&members::Node| keep.iter().any(|name| is_part_of(name, &node.name));
+    for node in nodes.iter().rev().filter(is_server).filter(|node| !is_kept(node)) {
         if node.id.is_some() {
             print_notice(&format!("draining `{}`", node.name));
             let report = block_on(drain(target, &node.name))?;

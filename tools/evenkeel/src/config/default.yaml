@@ -24,6 +24,9 @@ node:
   machine: null
   # This node's share of the replicas is in proportion to its weight, 1 to 1000.
   weight: 1
+  # Members of the cluster that this process runs, 1 to 16, each on a core of its own. They share
+  # `listen.redis` and the limits on memory and disk: see docs/operations/members.md.
+  members: 1
   # Memory limit of the whole process, at least 128 MiB. The keyspaces share what remains after the
   # buffers. With null, only the budgets of the keyspaces limit it: see docs/scaling.md#memory.
   memory_max: null
@@ -76,6 +79,9 @@ listen:
   io_threads: 0
   # Address to listen on for other nodes.
   peer: 127.0.0.1:17001
+  # With `node.members`, each further member has the ports of `resp` and `peer` of the one before it,
+  # plus this number.
+  member_port_step: 1
   # Allow non-loopback listen addresses. Enable `auth` and `tls` first, or protect the ports in
   # another way: see docs/operations/hardening.md.
   exposed: false

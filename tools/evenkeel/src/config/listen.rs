@@ -44,6 +44,7 @@ pub(crate) struct Listen {
     pub io_threads: usize,
     #[serde(deserialize_with = "value::address")]
     pub peer: SocketAddr,
+    pub member_port_step: u16,
     pub exposed: bool,
 }
 

@@ -8,7 +8,7 @@ use crate::input::ByteSize;
 /// The value `auto` of a memory setting.
 pub(crate) const AUTO: ByteSize = ByteSize(MEMORY_AUTO);
 
-const LIMIT_BYTES_MIN: u64 = 128 << 20;
+pub(super) const LIMIT_BYTES_MIN: u64 = 128 << 20;
 /// The clients' buffers get one part in this many of the limit, within these bounds.
 const CLIENT_PARTS: u64 = 10;
 const CLIENT_BYTES_MIN: u64 = 64 << 20;

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use evenkeel_node::export::{LogReport, ShardReport};
 
+use crate::cluster::is_part_of;
 use crate::snapshot::keyspaces::DEFAULT_NAME;
 
 /// Maximum number of corrupt ranges that are listed. `evenkeel inspect` lists all of them.
@@ -19,7 +20,8 @@ pub(super) fn list(log: &LogReport, keyspaces: &[(&str, Vec<ShardReport>)]) -> V
         warnings.extend(about_shards(shards).iter().map(|warning| format!("{prefix}{warning}")));
     }
     let voters = keyspaces.iter().flat_map(|(_, shards)| shards).flat_map(|shard| &shard.voters);
-    let others: BTreeSet<&String> = voters.filter(|name| **name != log.identity.name).collect();
+    let others: BTreeSet<&String> =
+        voters.filter(|name| !is_part_of(name, &log.identity.name)).collect();
     if !others.is_empty() {
         warnings.push(format!(
             "writes that were acknowledged while this node was down or lagging are only on other \

@@ -24,7 +24,7 @@ pub(super) async fn run(config: &Config, node: &Rc<Node>, was_empty: bool) -> In
     let take_share = async {
         // A node with data and without replicas was drained, and must stay empty.
         if was_empty && !has_replicas(config, node) {
-            balance(node).await;
+            balance(node, false).await;
         }
         std::future::pending::<Infallible>().await
     };
@@ -50,10 +50,10 @@ fn has_replicas(config: &Config, node: &Node) -> bool {
     node.node_states().iter().any(|state| state.name == config.node.name && state.votes != 0)
 }
 
-/// Spreads the replicas, and then the leaders.
-async fn balance(node: &Rc<Node>) {
+/// Spreads the replicas, and then the leaders. Unless `is_urgent`, it leaves that to the rebalancer if that is on.
+pub(super) async fn balance(node: &Rc<Node>, is_urgent: bool) {
     while let settings = node.rebalancer_status().settings
-        && !settings.is_enabled
+        && (is_urgent || !settings.is_enabled)
     {
         // Planning while a member is away or another new node's moves are running would move
         // replicas twice.

@@ -11,6 +11,7 @@ use evenkeel_node::node::Node;
 use evenkeel_runtime::io_threads::IoThreads;
 
 use super::auth;
+use super::members::Member;
 use crate::config::Config;
 use crate::failure::{Exit, Failure};
 
@@ -34,6 +35,7 @@ pub(super) fn peer_filter(config: &Config) -> impl Fn(IpAddr) -> bool + use<> {
 
 pub(super) async fn start(
     config: &Config,
+    member: &Member,
     node: &Rc<Node>,
     gateway_config: GatewayConfig,
     security: SecurityOptions,
@@ -41,6 +43,7 @@ pub(super) async fn start(
     let listen = &config.listen;
     let gateway = Gateway::start_with(Rc::clone(node), gateway_config, security).await;
     let gateway = gateway.map_err(|error| failure("clients", listen.resp, &error))?;
+    member.attach(&gateway, node);
     gateway.use_io_threads(IoThreads::start(listen.io_threads).map_err(|error| {
         Failure::new(Exit::Internal, "cannot start the threads of `listen.io_threads`")
             .because(&error)
@@ -56,7 +59,10 @@ pub(super) async fn start(
     };
     if let Some(address) = listen.redis {
         gateway.set_sentinel_names(listen.sentinel_names.clone());
-        let bound = gateway.listen_redis(address).await;
+        let bound = match member.has_siblings() {
+            true => member.listen_redis(address).and_then(|listener| gateway.serve_redis(listener)),
+            false => gateway.listen_redis(address).await,
+        };
         check_bound("Redis applications (`listen.redis`)", address, bound)?;
     }
     if let Some(address) = listen.sentinel.filter(|_| gateway.has_redis_port()) {

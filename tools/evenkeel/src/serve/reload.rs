@@ -12,6 +12,7 @@ use tracing::{error, info, warn};
 
 use super::blocking::on_thread;
 use super::logging::Logger;
+use super::members::Member;
 use super::tls::Certificates;
 use super::{gateway_config, listeners};
 use crate::config::{Config, Sources};
@@ -42,6 +43,8 @@ pub(super) struct Reloader {
     sources: Sources,
     logger: Logger,
     hangups: Hangups,
+    /// Each member of a server reloads for itself.
+    member: u8,
     /// The configuration that the node started with.
     initial: Config,
     /// The configuration of the last successful reload.
@@ -53,9 +56,17 @@ impl Reloader {
         sources: Sources,
         logger: Logger,
         hangups: Hangups,
-        config: &Config,
+        member: &Member,
     ) -> Reloader {
-        Reloader { sources, logger, hangups, initial: config.clone(), latest: config.clone() }
+        let initial = member.server_config().clone();
+        Reloader {
+            sources,
+            logger,
+            hangups,
+            member: member.number,
+            latest: initial.clone(),
+            initial,
+        }
     }
 
     /// Reloads after each SIGHUP, including one that arrived during startup.
@@ -88,7 +99,8 @@ impl Reloader {
         certificates: &Certificates,
     ) -> Result<(), Failure> {
         let sources = self.sources.clone();
-        let (config, limits) = on_thread(move || load(&sources)).await?;
+        let member_count = self.initial.node.members;
+        let (config, limits) = on_thread(move || load(&sources, member_count)).await?;
         let tls = certificates.prepare(&config).await?;
         self.logger.reload_level(&config.log, &self.latest.log)?;
         certificates.apply(&config, tls);
@@ -102,7 +114,7 @@ impl Reloader {
         certificates.peer_security().set_address_filter(listeners::peer_filter(&config));
         let mut pending = config.keys_differing_from(&self.initial);
         pending.retain(|key| !is_reloadable(key));
-        if !pending.is_empty() {
+        if !pending.is_empty() && self.member == 0 {
             warn!("a restart is needed to apply the changes to {}", pending.join(", "));
         }
         let changed = if changed.is_empty() { "none".to_owned() } else { changed.join(", ") };
@@ -112,12 +124,17 @@ impl Reloader {
     }
 }
 
-fn load(sources: &Sources) -> Result<(Config, Limits), Failure> {
+/// Returns the server's configuration, and the limits of each of its running members.
+fn load(sources: &Sources, member_count: u8) -> Result<(Config, Limits), Failure> {
     if !sources.can_reload() {
         return Err(Failure::new(Exit::Usage, "it was not read from a regular file"));
     }
     let config = sources.load()?;
-    let limits = gateway_config(&config).limits;
+
+    let mut running = config.clone();
+    running.node.members = member_count;
+    let first = running.of_member(0).expect("the first member has the server's ports");
+    let limits = gateway_config(&first).limits;
     Ok((config, limits))
 }
 

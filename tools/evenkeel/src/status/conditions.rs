@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::NodeStatus;
+use super::{Condition, NodeStatus, servers};
 use crate::output::write_table;
 
 /// A kind with more reports than this gets one row.
@@ -12,15 +12,17 @@ const REPORT_COUNT_MAX: usize = 12;
 /// Appends the table, unless it would be empty.
 pub(super) fn write(text: &mut String, nodes: &[NodeStatus]) {
     let mut rows: Vec<[String; 4]> = Vec::new();
-    for node in nodes {
+    let servers = servers::group(nodes);
+    for members in &servers {
+        let silent = members.iter().find_map(|node| Some((&node.name, node.error.as_ref()?)));
         rows.extend(
-            node.error
-                .iter()
-                .map(|error| [&node.name, "unreachable", "-", error].map(str::to_owned)),
+            silent.map(|(name, error)| [name, "unreachable", "-", error].map(str::to_owned)),
         );
-        rows.extend(node.conditions().iter().map(|it| {
-            [&node.name, &it.kind, &format!("{} s", it.duration_s), &it.message].map(String::clone)
-        }));
+
+        for (name, condition) in conditions_of(members) {
+            let duration = format!("{} s", condition.duration_s);
+            rows.push([name, &condition.kind, &duration, &condition.message].map(String::clone));
+        }
     }
     if rows.is_empty() {
         return;
@@ -39,8 +41,19 @@ pub(super) fn write(text: &mut String, nodes: &[NodeStatus]) {
     write_table(text, &table);
     for (kind, reporters) in frequent {
         let (count, node_count) = (reporters.len(), BTreeSet::from_iter(reporters).len());
-        let total = nodes.len();
+        let total = servers.len();
         text.push_str(&format!("The {kind} row is one of {count}, for {node_count} of {total} nodes; `--output json` lists all.\n"));
     }
     text.push('\n');
+}
+
+/// Returns the conditions of a server. Of several members with the same one, it names only the first.
+pub(super) fn conditions_of<'a>(members: &[&'a NodeStatus]) -> Vec<(&'a String, &'a Condition)> {
+    let mut all: Vec<(&String, &Condition)> = Vec::new();
+    for member in members {
+        let earlier = BTreeSet::from_iter(all.iter().map(|(_, it)| (&it.kind, &it.peer)));
+        let new = member.conditions().iter().filter(|it| !earlier.contains(&(&it.kind, &it.peer)));
+        all.extend(new.map(|condition| (&member.name, condition)));
+    }
+    all
 }

@@ -44,11 +44,20 @@ pub(super) struct Addresses {
 pub(super) fn choose(
     first_port: u16,
     count: u16,
+    member_count: u16,
     [http, thrift, redis, sentinel]: [Choice; 4],
 ) -> Result<Vec<Addresses>, Failure> {
     let mut ports = Ports { count, taken: BTreeSet::new() };
     let client = ports.require(loopback(first_port), "clients", "--port")?;
     let peer = ports.require(loopback(first_port + PEER_PORT_OFFSET), "peers", "--port")?;
+    // The further members follow, one for each node in turn.
+    for (first, role) in [(client[0], "further members"), (peer[0], "further members' peers")] {
+        for index in count..count * member_count {
+            let port = u32::from(first.port()) + u32::from(index);
+            ports.take(first.ip(), port, index % count, role, "--port")?;
+        }
+    }
+
     let listeners = [
         (http, HTTP_PORT_OFFSET, "HTTP clients", "`listen.http`"),
         (thrift, THRIFT_PORT_OFFSET, "Thrift clients", "`listen.thrift`"),

@@ -153,7 +153,7 @@ pub(super) const CPU: &[Figure] = &[
     unnamed(Number(|it| it.usage.cpu_system_us + it.usage.cpu_user_us))
         .counter("process_cpu_seconds_total", "CPU time of the process, in user and kernel mode.").microseconds(),
     unnamed(Samples(samples::thread_times))
-        .counter("evenkeel_thread_cpu_seconds_total", "CPU time of the node's thread and of each I/O thread.").microseconds(),
+        .counter("evenkeel_thread_cpu_seconds_total", "CPU time of the node's thread, of each further member's and of each I/O thread.").microseconds(),
     field("used_cpu_sys_children", Constant("0.000000")),
     field("used_cpu_user_children", Constant("0.000000")),
 ];

@@ -6,7 +6,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use evenkeel_core::consensus::ReplicaId;
+use evenkeel_core::consensus::{Configuration, ReplicaId};
 use evenkeel_core::placement::catalog::{Primary, VERSION_PROFILES};
 use evenkeel_core::placement::{MapCommand, PlacementMap};
 use evenkeel_runtime as runtime;
@@ -177,8 +177,8 @@ impl Admin {
         }
         for (number, state) in states {
             let shard = self.placement.describe_group(number);
-            let is_learner = state.learner.as_deref() == Some(name);
-            if state.voters.iter().any(|voter| voter == name) || is_learner {
+            let mut holders = state.voters.iter().chain(&state.learner);
+            if holders.any(|holder| self.placement.map().is_part_of(holder, name)) {
                 return Err(ErrorKind::FailedPrecondition.error(format_args!(
                     "`{name}` still votes on {shard}: drain it, and wait until it has no \
                      votes left"
@@ -200,15 +200,20 @@ impl Admin {
         deadline_us: u64,
     ) -> Result<(), RequestError> {
         let Ok(node) = self.placement.replica_named(name) else { return Ok(()) };
+        let members = Vec::from_iter(self.placement.map().members_of(name).map(|it| it.replica));
+        let has_member = |nodes: &Configuration| members.iter().any(|it| nodes.contains(*it));
         let held_count = || {
             let map = self.placement.map();
-            let holds = |it: &&Primary| it.node == node || it.in_sync.contains(node);
+            let holds = |it: &&Primary| members.contains(&it.node) || has_member(&it.in_sync);
             map.catalog().shards().flat_map(|(.., shard)| &shard.primary).filter(holds).count()
         };
         let is_assigned =
-            || self.placement.map().catalog().shards().any(|(.., it)| it.replicas.contains(node));
+            || self.placement.map().catalog().shards().any(|(.., it)| has_member(&it.replicas));
         let is_running = || self.context.is_self(node) || self.peers.is_responsive(node);
-        let has_votes = self.node_states().iter().any(|it| it.name == name && it.votes != 0);
+        let has_votes = self
+            .node_states()
+            .iter()
+            .any(|state| state.votes != 0 && self.placement.map().is_part_of(&state.name, name));
         if has_votes || !is_running() || held_count() == 0 {
             return Ok(());
         } else if is_assigned() {
@@ -231,14 +236,14 @@ impl Admin {
     fn check_majority_without(&self, name: &str) -> Result<(), RequestError> {
         let map = self.placement.map();
         let voters = map.voters();
-        let role = if voters.voters.len() < map.nodes().len() { " as voters" } else { "" };
+        let role = if voters.voters.len() < map.servers().count() { " as voters" } else { "" };
         let others =
             map.nodes().iter().filter(|node| node.name != name && voters.contains(node.replica));
         let reachable = others.clone().filter(|node| {
             node.replica == self.context.replica() || self.peers.is_connected(&node.name)
         });
         let (count, reachable) = (others.count(), reachable.count());
-        if count == 0 && map.nodes().len() == 1 {
+        if count == 0 && map.servers().count() == 1 {
             return Err(
                 ErrorKind::Rejected.error(format_args!("`{name}` is the cluster's last node"))
             );

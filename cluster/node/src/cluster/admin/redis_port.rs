@@ -29,6 +29,8 @@ impl Admin {
         self.wait_for_profiles().await;
         let (mode, mut options) = database_settings(first, &self.placement.map());
         options.memory_bytes_max = options.memory_bytes_max.or(self.default_budget());
+        // With one shard for each member, a database costs little while it is idle, and can use all cores of a server.
+        options.shards = Some(self.context.member_count().into());
         // The numbers count down, so they are in the order of the databases.
         for name in (1..DATABASE_COUNT).rev().map(|database| database_name(&first.name, database)) {
             self.change_catalog(|map| {
@@ -80,15 +82,13 @@ impl Admin {
     }
 }
 
-/// With one shard, a database costs little while it is idle, and its transactions need no
-/// coordinator. It is never local, because all nodes must agree on its keys.
+/// A database is never local, because all nodes must agree on its keys.
 fn database_settings(first: &KeyspaceInfo, map: &PlacementMap) -> (Mode, KeyspaceOptions) {
     let mode = if first.mode == Mode::Local { Mode::PrimaryReplica } else { first.mode };
     let least = if mode.uses_consensus() { VOTER_COUNT_WANTED } else { 1 };
     let keeps_replicas =
-        mode == first.mode && (least..=map.nodes().len()).contains(&first.replicas.into());
+        mode == first.mode && (least..=map.servers().count()).contains(&first.replicas.into());
     let mut options = KeyspaceOptions::default();
-    options.shards = Some(1);
     options.replicas = keeps_replicas.then_some(first.replicas);
     options.memory_bytes_max =
         first.has_budget.then_some(first.status.bytes_max.max(MEMORY_BYTES_MIN));

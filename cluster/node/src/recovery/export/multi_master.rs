@@ -33,10 +33,6 @@ pub(super) fn placement_of(
     entry: &KeyspaceEntry,
     own: ReplicaId,
 ) -> ShardReport {
-    let holds = |shard: &Shard, node| match shard.is_moving() {
-        true => shard.previous_replicas.contains(node),
-        false => shard.replicas.contains(node),
-    };
     let holders =
         map.nodes().iter().filter(|it| entry.shards.iter().any(|shard| holds(shard, it.replica)));
     let missing = (0..).zip(&entry.shards).filter(|(_, shard)| !holds(shard, own));
@@ -46,6 +42,19 @@ pub(super) fn placement_of(
         missing_shards: missing.map(|(number, _)| number).collect(),
         ..ShardReport::default()
     }
+}
+
+/// Returns whether a node has the data of a shard.
+pub(super) fn holds(shard: &Shard, node: ReplicaId) -> bool {
+    match shard.is_moving() {
+        true => shard.previous_replicas.contains(node),
+        false => shard.replicas.contains(node),
+    }
+}
+
+/// Returns the shard of a client's key, or `None` for a reserved key.
+pub(super) fn shard_of(entry: &KeyspaceEntry, key: &[u8]) -> Option<u16> {
+    (!key.starts_with(RESERVED_PREFIX)).then(|| entry.shard_of(slots::slot(key)))
 }
 
 impl<'a> StoredCopy<'a> {

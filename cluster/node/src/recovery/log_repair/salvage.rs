@@ -86,7 +86,7 @@ pub(crate) fn assess_damage(recovery: &mut Recovery<'_>, damaged: &[DamagedRange
         );
     }
     // The map is as of the first corrupt range, so later entries may name other voters.
-    let was_single_node = recovery.map.as_ref().is_some_and(|map| map.nodes().len() == 1);
+    let was_single_node = recovery.map.as_ref().is_some_and(|map| map.servers().count() == 1);
     if was_single_node && !recovery.groups.values_mut().any(RecoveredGroup::has_other_voters) {
         recovery.groups.values_mut().for_each(RecoveredGroup::skip_corrupt_ranges);
     } else {

@@ -59,6 +59,16 @@ pub(crate) struct RecoveredGroup {
 }
 
 impl RecoveredGroup {
+    /// Returns the index up to which the log has every entry or its effect.
+    pub(crate) fn last_index(&self) -> LogIndex {
+        let indexes = self.entries.keys().chain(self.unsorted.iter().map(|(index, _)| index));
+        let advance = |last: LogIndex, index: &LogIndex| match index.0 == last.0 + 1 {
+            true => *index,
+            false => last,
+        };
+        BTreeSet::from_iter(indexes).into_iter().fold(self.machine.applied, advance)
+    }
+
     /// Returns up to `count_max` of the next pages, stopping at the first that is in memory.
     pub(crate) fn pages_to_read(&self, count_max: usize) -> Vec<Location> {
         let next = self.pages.iter().take(count_max).take_while(|(_, page)| page.is_none());

@@ -144,7 +144,19 @@ async fn dial_and_relay(peers: &Peers, link: &Link) -> Option<Dialled> {
 /// Dials the peer until a connection is established. Returns `None` if the node stops first.
 async fn dial(peers: &Peers, link: &Link) -> Option<Dialled> {
     while !peers.stopped.get() {
-        link.relay.on_dial();
+        match peers.security.connect_sibling(&link.name, None) {
+            Some(Ok(opened)) if !link.is_fenced.get() => {
+                let address = opened.0.peer_addr();
+                return Some(Dialled { address, connection: Connection::of(opened) });
+            }
+            Some(_) => {
+                link.on_failure();
+                runtime::sleep(REDIAL_PAUSE).await;
+                continue;
+            }
+            None => link.relay.on_dial(),
+        }
+
         let address = link.addresses.borrow().next();
         let Some(address) = address.filter(|_| !link.is_fenced.get()) else {
             runtime::sleep(REDIAL_PAUSE).await;

@@ -6,6 +6,7 @@
 use std::fmt::{self, Write};
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use evenkeel_runtime::MEMBER_THREAD_PREFIX;
 use tracing::Level;
 use tracing::field::{Field, Visit};
 
@@ -58,6 +59,11 @@ impl Record {
         let metadata = event.metadata();
         let mut record = Record::new(*metadata.level(), metadata.target(), String::new());
         event.record(&mut record);
+
+        let thread = std::thread::current();
+        let member = thread.name().and_then(|name| name.strip_prefix(MEMBER_THREAD_PREFIX));
+        let number = member.and_then(|number| number.parse().ok());
+        record.fields.extend(number.map(|number| ("member", Value::Integer(number))));
         record
     }
 

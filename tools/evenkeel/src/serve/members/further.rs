@@ -1,0 +1,150 @@
+//! The threads and the data directories of a server's further members.
+//!
+//! **Invariant.** A directory with data is deleted only after the cluster has removed its member.
+
+use std::path::Path;
+use std::{fs, io, thread};
+
+use evenkeel_engine::disk::holds_log;
+use evenkeel_runtime::{Either, MEMBER_THREAD_PREFIX, block_on, either, process};
+use tokio::sync::mpsc;
+use tracing::info;
+
+use super::Member;
+use crate::config::{Config, Sources};
+use crate::failure::{Exit, Failure};
+use crate::serve::logging::Logger;
+use crate::serve::reload::Reloader;
+use crate::serve::{Ended, Stop, serve};
+
+/// That of the main thread, on which a node's stack use is tested.
+const STACK_SIZE: usize = 8 << 20;
+
+/// The threads of the further members.
+pub(in crate::serve) struct Threads {
+    first: Member,
+    results: mpsc::UnboundedReceiver<Result<Ended, Failure>>,
+}
+
+impl Threads {
+    pub(in crate::serve) fn start(first: &Member, sources: &Sources, logger: Logger) -> Threads {
+        let (sender, results) = mpsc::unbounded_channel();
+        for number in first.server.numbers.iter().copied().skip(1) {
+            let member = Member { number, ..first.clone() };
+            let sources = sources.clone();
+            let result = sender.clone();
+            let work = move || member.end(run(&member, &sources, logger), &result);
+
+            let builder = thread::Builder::new().name(format!("{MEMBER_THREAD_PREFIX}{number}"));
+            if let Err(error) = builder.stack_size(STACK_SIZE).spawn(work) {
+                let failure = Failure::new(Exit::Internal, "cannot start the thread of a member");
+                Member { number, ..first.clone() }.end(Err(failure.because(&error)), &sender);
+            }
+        }
+        Threads { first: first.clone(), results }
+    }
+
+    /// Stops the members that still run, after the first has ended with `result`. Returns the worst result of all.
+    pub(in crate::serve) async fn join(
+        mut self,
+        mut result: Result<Ended, Failure>,
+    ) -> Result<Ended, Failure> {
+        self.first.leave();
+        self.first.request_stop(Stop::TransferLeadership);
+
+        while !matches!(result, Ok(Ended::Interrupted)) {
+            result = match either(process::terminated(), self.results.recv()).await {
+                Either::Left(()) => return result.map(|_| Ended::Interrupted),
+                Either::Right(None) => break,
+                Either::Right(Some(other)) => result.and_then(|ended| Ok(ended.max(other?))),
+            };
+        }
+        result
+    }
+}
+
+impl Member {
+    fn end(
+        &self,
+        result: Result<Ended, Failure>,
+        results: &mpsc::UnboundedSender<Result<Ended, Failure>>,
+    ) {
+        self.leave();
+        self.release_shares();
+        self.server.state.send_modify(|state| state.has_failed |= result.is_err());
+        let _or_the_process_exits = results.send(result);
+    }
+
+    fn release_shares(&self) {
+        self.server.memory.release(self.number);
+        self.server.disk.release(self.number);
+    }
+}
+
+/// Runs a further member until its server stops, or no longer needs it.
+fn run(member: &Member, sources: &Sources, logger: Logger) -> Result<Ended, Failure> {
+    let config = member.server_config().of_member(member.number);
+    let config = config.map_err(|error| Failure::new(Exit::Usage, error.to_string()))?;
+    let dir = &config.node.dir;
+    let is_wanted = member.number < config.node.members;
+    delete_if_present(&dir.with_extension(REMOVED))?;
+
+    while is_wanted || holds_log(dir) {
+        let ended =
+            block_on(run_once(member, &config, sources, logger)).map_err(|mut failure| {
+                failure.message = format!("`{}`: {}", config.node.name, failure.message);
+                failure
+            })?;
+        if ended != Ended::Retired {
+            return Ok(ended);
+        }
+
+        // If it is wanted, it was removed just before `node.members` was raised again, and joins anew.
+        member.release_shares();
+        delete(dir)?;
+        info!(dir = %dir.display(), "deleted the directory of a member that has left the cluster");
+    }
+    delete(dir).map(|()| Ended::Closed)
+}
+
+async fn run_once(
+    member: &Member,
+    config: &Config,
+    sources: &Sources,
+    logger: Logger,
+) -> Result<Ended, Failure> {
+    let hangups = process::Hangups::listen();
+    if !holds_log(&config.node.dir) {
+        let admitted = member.wait_until(|state| state.admitted.contains(&member.number));
+        if let Either::Left(_) = either(member.stop_requested(), admitted).await {
+            return Ok(Ended::Closed);
+        }
+    }
+
+    let reloader = Reloader::new(sources.clone(), logger, hangups, member);
+    serve(config, member, reloader, false).await
+}
+
+/// The extension of a directory that is being deleted.
+const REMOVED: &str = "removed";
+
+/// Renames the directory first, so that a crash leaves no part of a log where a member would open it.
+fn delete(dir: &Path) -> Result<(), Failure> {
+    let renamed = dir.with_extension(REMOVED);
+    ignore_missing(dir, fs::rename(dir, &renamed))?;
+    delete_if_present(&renamed)
+}
+
+fn delete_if_present(dir: &Path) -> Result<(), Failure> {
+    ignore_missing(dir, fs::remove_dir_all(dir))
+}
+
+fn ignore_missing(dir: &Path, result: io::Result<()>) -> Result<(), Failure> {
+    match result {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => {
+            let message = format!("cannot delete `{}`", dir.display());
+            Err(Failure::new(Exit::Internal, message).because(&error))
+        }
+        _ => Ok(()),
+    }
+}
