@@ -44,6 +44,8 @@ pub(crate) mod rules;
 pub(crate) mod scrub;
 #[cfg(any(madsim, test))]
 pub(crate) mod serializability;
+#[cfg(madsim)]
+pub(crate) mod servers;
 #[cfg(any(madsim, test))]
 pub(crate) mod stale_reads;
 pub mod synthetic;

@@ -39,4 +39,6 @@ pub(crate) mod save_file;
 #[cfg(madsim)]
 pub(crate) mod scripts;
 #[cfg(madsim)]
+pub(crate) mod servers;
+#[cfg(madsim)]
 pub(crate) mod stalls;

@@ -40,7 +40,7 @@ use crate::checkers::versions::VersionChecker;
 use crate::environment::active_faults::LinkFaultWindows;
 use crate::environment::disk::image::{PowerLossStats, Tearing};
 use crate::environment::disk::{DiskFaults, Drive};
-use crate::environment::fault::{NodeIndex, node_name};
+use crate::environment::fault::{NodeIndex, SERVER_COUNT, node_name};
 use crate::environment::fault_windows::FaultWindows;
 use crate::environment::save_file::SavedKeys;
 use crate::environment::{hosts, injector, preparation, probes, stalls};
@@ -111,6 +111,8 @@ pub(crate) struct Host {
     pub(crate) gateway: RefCell<Weak<Gateway>>,
     /// Number of log drives that it has had. With each it is another member.
     pub(crate) disk_count: Cell<usize>,
+    /// On a first member, the number of members that its server is configured with.
+    pub(crate) member_count: Cell<u8>,
     /// Number of successful starts.
     pub(crate) starts: Cell<u32>,
     /// Number of successful starts since the disk was last empty.
@@ -160,6 +162,8 @@ pub(crate) struct World {
     pub(crate) probe_waiters: probes::Waiters,
     /// Set when all faults have ended.
     pub(crate) is_healed: Signal,
+    /// True once an operator has given the further members of the servers their shards.
+    pub(crate) has_spread_shards: Cell<bool>,
     /// True if an admin command had an unknown outcome, so a node may still be executing it.
     pub(crate) has_unknown_admin_outcome: Cell<bool>,
     /// The decision log to replay; `None` if clients draw their requests.
@@ -293,6 +297,7 @@ async fn run_phases(world: &Rc<World>) {
 
 #[expect(clippy::too_many_lines, reason = "one line for each field")]
 fn begin(plan: Plan, run_options: RunOptions) -> Rc<World> {
+    SERVER_COUNT.set(plan.server_count());
     let random = Random::new(plan.seed, "world");
     let hosts = (0..plan.node_count)
         .map(|index| Host {
@@ -317,6 +322,7 @@ fn begin(plan: Plan, run_options: RunOptions) -> Rc<World> {
             node: RefCell::default(),
             gateway: RefCell::default(),
             disk_count: Cell::new(1),
+            member_count: Cell::new(1),
             starts: Cell::new(0),
             starts_on_this_disk: Cell::new(0),
             was_removed: Cell::new(false),
@@ -350,6 +356,7 @@ fn begin(plan: Plan, run_options: RunOptions) -> Rc<World> {
         stalls: RefCell::default(),
         probe_waiters: probes::Waiters::default(),
         is_healed: Signal::default(),
+        has_spread_shards: Cell::new(false),
         has_unknown_admin_outcome: Cell::new(false),
         script: run_options.script,
         flush_checker: RefCell::default(),

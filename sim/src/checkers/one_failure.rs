@@ -17,7 +17,8 @@ use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 
 use super::rules::host_of;
-use crate::environment::fault::{Fault, NodeIndex, PartitionKind};
+use crate::environment::fault::{Fault, NodeIndex, PartitionKind, first_member};
+use crate::environment::servers;
 use crate::reports::text::{describe, word};
 use crate::scenarios::plan::NamedWorkload;
 use crate::scenarios::plan::one_failure::{breaks_one_link, harm_of};
@@ -50,7 +51,7 @@ const READS: [&str; 8] =
 
 #[derive(Debug, Default)]
 pub(crate) struct OneFailure {
-    /// `None` before the first fault and in the check phase.
+    /// The first member of the harmed server. `None` before the first fault and in the check phase.
     harmed: Option<NodeIndex>,
     /// The time by which its faults have ended and its links have recovered.
     harmed_until_ns: u64,
@@ -77,6 +78,7 @@ impl OneFailure {
 
     /// Returns whether the promise covers a request.
     fn covers(&self, node: NodeIndex, keyspace: u8, sent_ns: u64) -> bool {
+        let node = first_member(node);
         let was_healthy = self.recovered_ns.get(&node).is_none_or(|ns| *ns <= sent_ns);
         let is_healthy = self.harmed != Some(node) || self.has_only_broken_link;
         self.protects(keyspace) && is_healthy && was_healthy
@@ -94,6 +96,11 @@ pub(crate) fn admit(world: &World, fault: &Fault) -> Option<Fault> {
         fail(world, format!("the plan has a fault that does not harm exactly one node: {fault}"));
         return None;
     };
+    let node = first_member(node);
+    if harmed.is_none() && !servers::are_ready(world) {
+        return None;
+    }
+
     let (rules, now_ns) = (world.rules.borrow(), simulated::now_ns());
     let (map, state) = (rules.map()?, &mut *world.one_failure.borrow_mut());
     let caches = map.catalog().keyspaces().iter().filter(|entry| is_promised(entry));
@@ -166,7 +173,7 @@ pub(crate) fn check_map(world: &World, map: &PlacementMap) {
         let mut holders = primary.in_sync.voters.iter().chain([&primary.node]);
         let fault = if *since_epoch < primary.epoch && primary.inherited_epoch == 0 {
             "starts empty"
-        } else if holders.all(|member| host_of(map, *member) == Some(harmed)) {
+        } else if holders.all(|member| host_of(map, *member).map(first_member) == Some(harmed)) {
             "has no copy on a healthy node"
         } else {
             continue;
@@ -204,8 +211,10 @@ pub(crate) fn has_primary_elsewhere(world: &World, shard: ShardId, node: NodeInd
     let is_protected =
         map.catalog().get(shard.keyspace).is_some_and(|it| state.protects(it.number));
     let primary = map.catalog().shard(shard).and_then(|shard| shard.primary.as_ref());
-    let is_elsewhere = primary.is_some_and(|primary| host_of(map, primary.node) != Some(node));
-    state.harmed == Some(node) && is_protected && is_elsewhere
+    let server = Some(first_member(node));
+    let is_elsewhere =
+        primary.is_some_and(|primary| host_of(map, primary.node).map(first_member) != server);
+    state.harmed == server && is_protected && is_elsewhere
 }
 
 /// Checks the replies to a pipeline.

@@ -8,11 +8,13 @@ use std::collections::BTreeMap;
 use evenkeel_core::consensus::ReplicaId;
 use evenkeel_core::placement::PlacementMap;
 use evenkeel_core::placement::catalog::ShardId;
+use evenkeel_core::placement::servers::split_name;
 use evenkeel_node::protocol_events::{ProtocolEvent, StreamEvent, Term, VersionEvent};
 
 use super::invariants::InvariantViolation;
 use super::invariants::names::ShardName;
 use super::one_failure;
+use crate::environment::fault::SERVER_COUNT;
 use crate::environment::fault::{NodeIndex, node_name};
 use crate::simulation::{World, world};
 
@@ -71,6 +73,7 @@ pub(crate) fn on_event(event: &ProtocolEvent<'_>) {
         return;
     } else if let ProtocolEvent::MapChanged(map) = event {
         one_failure::check_map(world, map);
+        super::servers::check_map(world, map);
     }
     let result = world.rules.borrow_mut().check(world, node, event);
     let Err(InvariantViolation { invariant, claim }) = result else { return };
@@ -210,5 +213,7 @@ fn group_of(id: ShardId) -> u32 {
 
 /// Returns the host of a member.
 pub(crate) fn host_of(map: &PlacementMap, member: ReplicaId) -> Option<NodeIndex> {
-    map.node(member)?.name.strip_prefix("node-")?.parse::<NodeIndex>().ok()?.checked_sub(1)
+    let (server, number) = split_name(&map.node(member)?.name);
+    let first = server.strip_prefix("node-")?.parse::<NodeIndex>().ok()?.checked_sub(1)?;
+    Some(first + usize::from(number) * SERVER_COUNT.get())
 }

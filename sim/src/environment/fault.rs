@@ -1,8 +1,11 @@
 //! The faults that can be injected into a cluster. Each can be printed and stored in a repro file.
 #![expect(missing_docs, reason = "each variant's comment explains its fields")]
 
+use std::cell::Cell;
 use std::fmt;
 use std::time::Duration;
+
+use evenkeel_core::placement::servers::member_name;
 
 use self::script::FaultScript;
 use super::disk::HUNG;
@@ -403,7 +406,21 @@ impl Fault {
 
 /// Returns the display name of a node.
 pub fn node_name(node: NodeIndex) -> String {
-    format!("node-{}", node + 1)
+    member_name(&format!("node-{}", first_member(node) + 1), member_number(node))
+}
+
+thread_local! {
+    /// The number of servers in this thread's simulation. The nodes beyond it are their further members.
+    pub(crate) static SERVER_COUNT: Cell<usize> = const { Cell::new(usize::MAX) };
+}
+
+/// Returns the first member of a node's server.
+pub(crate) fn first_member(node: NodeIndex) -> NodeIndex {
+    node % SERVER_COUNT.get()
+}
+
+pub(crate) fn member_number(node: NodeIndex) -> u8 {
+    (node / SERVER_COUNT.get()) as u8
 }
 
 impl fmt::Display for KillMode {

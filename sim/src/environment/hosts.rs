@@ -26,7 +26,7 @@ use super::disk::image::Tearing;
 use super::fault::script::FaultScript;
 use super::fault::{Fault, KillMode, LinkFaults, NodeIndex, node_name};
 use super::process_memory::SimulatedProcess;
-use super::{active_faults, injector, save_file};
+use super::{active_faults, injector, save_file, servers};
 use crate::checkers::audit::tables;
 use crate::random::Random;
 use crate::reports::coverage::Kind;
@@ -121,14 +121,16 @@ pub(crate) fn baseline_disk(world: &World) -> DiskFaults {
 async fn process(index: NodeIndex) {
     let world = world();
     let host = &world.hosts[index];
+    servers::wait_for_admission(&world, index).await;
     let disk = Box::new(world.disks_in(index).drive.open());
     // A start that failed on a read error may have left a gap for the next start to find, so keep
     // the count from before that start.
     if !host.is_starting.replace(true) {
         host.read_errors_at_start.set(host.drive.read_errors());
     }
-    let config = reconfigured(&world, index);
+    let mut config = reconfigured(&world, index);
     let mut options = zones::start_options(&world, index, &config);
+    servers::configure(&world, index, &mut config, &mut options);
     options.without_rebalancer = !world.plan.knobs.has_workload(NamedWorkload::Rebalancer);
     options.memory_pool_bytes =
         world.plan.knobs.setting(Setting::MemoryPoolKib).map(|kib| kib << 10);
@@ -165,7 +167,7 @@ async fn process(index: NodeIndex) {
     if host.starts.get() == 1 {
         tables::record_initial(&world, index);
     }
-    runtime::process::terminated().await;
+    runtime::either(runtime::process::terminated(), servers::run(&world, index, &node)).await;
     node.drain(DRAIN_MAX).await;
     gateway.stop().await;
     node.stop().await;

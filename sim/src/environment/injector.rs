@@ -6,13 +6,14 @@ use std::time::Duration;
 
 use evenkeel_runtime as runtime;
 use evenkeel_runtime::simulated::{self, Kill, NodeId, clocks, network};
+use futures_util::future::join_all;
 
 use super::active_faults::{self, DiskFaultGuard, LinkFaultGuard};
 use super::disk::DiskFaults;
 use super::disk::image::{self, Tearing};
 use super::fault::{Fault, KillMode, LinkFaults, NodeIndex, PartitionKind};
 use super::hosts::{keep_down, link, replace_disk};
-use super::{chains, lost_flush, machine_faults, operator, probes, readmission, scripts};
+use super::{chains, lost_flush, machine_faults, operator, probes, readmission, scripts, servers};
 use crate::checkers::one_failure;
 use crate::reports::coverage::Kind;
 use crate::reports::fault_effects;
@@ -60,7 +61,8 @@ pub(crate) fn start(world: &Rc<World>) {
 pub(super) async fn run(world: Rc<World>, fault: Fault) {
     if !world.is_healed.get() {
         world.active.set(world.active.get() + 1);
-        inject(&world, fault).await;
+        let faults = servers::widen(&world, fault);
+        join_all(faults.into_iter().map(|fault| inject(&world, fault))).await;
         world.active.set(world.active.get() - 1);
     }
 }
@@ -421,7 +423,7 @@ pub(crate) async fn isolate(world: &Rc<World>, node: NodeIndex, lasts: Duration)
 
 /// Returns the directed links between cluster members that a partition blocks.
 pub(crate) fn blocked(world: &World, cut: &PartitionKind) -> Vec<(NodeId, NodeId)> {
-    let blocked_links = cut.blocked_links(world.hosts.len());
+    let blocked_links = servers::widen_links(world, cut.blocked_links(world.hosts.len()));
     blocked_links.into_iter().map(|(from, to)| (world.id(from), world.id(to))).collect()
 }
 

@@ -1,9 +1,10 @@
-//! The operator's part in `Setting::Voters` and `Setting::ClusterVersion`.
+//! The operator's part in `Setting::Voters`, `Setting::Members` and `Setting::ClusterVersion`.
 
 use std::net::IpAddr;
 
 use evenkeel_runtime::simulated;
 
+use super::servers;
 use crate::random::Random;
 use crate::scenarios::plan::Setting;
 use crate::simulation::{World, host_name, world};
@@ -25,6 +26,11 @@ pub(crate) fn start(world: &World) {
     if let Some(count) = knobs.setting(Setting::Voters) {
         let address = IpAddr::from([10, 2, 0, 2]);
         operators.push(simulated::create_node("voters-operator", address, move || grow(count)));
+    }
+    if knobs.setting(Setting::Members).is_some() {
+        let address = IpAddr::from([10, 2, 0, 4]);
+        let balance = async || _ = servers::balance().await;
+        operators.push(simulated::create_node("members-operator", address, balance));
     }
     if knobs.setting(Setting::ClusterVersion).is_some() {
         let address = IpAddr::from([10, 2, 0, 3]);

@@ -226,7 +226,7 @@ impl ScenarioFile {
         content.settings.iter().for_each(|(setting, value)| content.knobs.set(*setting, *value));
         let faults = faults(&entries, &mut content, &random)?;
         let victim = victim(&faults, &content, &random)?;
-        Ok(Plan {
+        let plan = Plan {
             seed,
             scenario: Scenario::Written,
             node_count: content.nodes,
@@ -239,7 +239,8 @@ impl ScenarioFile {
             clocks: vec![(0, 0); content.nodes],
             faults,
             written: Some(ScenarioFileInfo { name: self.name.clone(), promises: content.promises }),
-        })
+        };
+        plan.check_members().map(|()| plan)
     }
 }
 

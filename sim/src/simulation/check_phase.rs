@@ -14,7 +14,8 @@ use crate::checkers::invariants::names::ShardName;
 use crate::checkers::{
     audit, full_device, gossip, log_reader, memory_pool, one_failure, replicas, scrub, topology,
 };
-use crate::environment::{injector, lost_flush, machine_faults, operator, readmission};
+use crate::environment::fault::first_member;
+use crate::environment::{injector, lost_flush, machine_faults, operator, readmission, servers};
 use crate::random::Random;
 use crate::scenarios::plan::small;
 use crate::workloads::requests::KEY_COUNT;
@@ -45,13 +46,8 @@ pub(super) async fn finish(world: &Rc<World>) {
     check_guarantees(world);
     let answered = world.history.borrow().answered();
     lost_flush::finish(world).await;
-    if !readmission::finish(world).await {
-        let claim = format!(
-            "{} is not a member of the healed cluster after {SERVE_TIMEOUT:?}",
-            super::host_name(world.plan.victim)
-        );
-        world.fail("service", claim, Vec::new());
-        return;
+    if let Err(claim) = restore_members(world).await {
+        return world.fail("service", claim, Vec::new());
     }
     flushdb::wait_until_settled(world).await;
     if !is_done_within(SERVE_TIMEOUT, serve(world)).await {
@@ -87,7 +83,7 @@ pub(super) async fn finish(world: &Rc<World>) {
     keyspaces::paxos::check(world).await;
     keyspaces::multi_master::convergence::check(world).await;
     keyspaces::merging_types::healed::check_convergence(world).await;
-    if world.plan.node_count > 2 {
+    if world.plan.server_count() > 2 {
         scrub::check(world).await;
     }
     if answered < ANSWERS_MIN && world.plan.faults.is_empty() && world.script.is_none() {
@@ -104,6 +100,20 @@ pub(super) async fn finish(world: &Rc<World>) {
     check_further_faults(world).await;
 }
 
+/// Makes every host a member again.
+async fn restore_members(world: &Rc<World>) -> Result<(), String> {
+    if !readmission::finish(world).await {
+        let name = super::host_name(world.plan.victim);
+        return Err(format!(
+            "{name} is not a member of the healed cluster after {SERVE_TIMEOUT:?}"
+        ));
+    }
+    if !servers::finish(world).await {
+        return Err(format!("the healed servers lack members after {SERVE_TIMEOUT:?}"));
+    }
+    Ok(())
+}
+
 /// Runs the checks that change leaders, which would clear what the audit looks for.
 async fn check_further_faults(world: &Rc<World>) {
     if ISOLATED_NODE_COUNT_MAX < world.plan.node_count {
@@ -112,7 +122,7 @@ async fn check_further_faults(world: &Rc<World>) {
     let is_due = !small::is_small(&world.plan)
         || Random::new(world.plan.seed, "rejoin").below(SMALL_RUNS_PER_REJOIN) == 0;
     // In a two-node cluster, neither node can lead without the other.
-    if world.plan.node_count > 2 && is_due {
+    if world.plan.server_count() > 2 && is_due {
         check_rejoin_deposes_nobody(world).await;
     }
     sentinel::check(world).await;
@@ -185,7 +195,9 @@ async fn check_rejoin_deposes_nobody(world: &Rc<World>) {
     simulated::sleep_true(heartbeats(60) + Duration::from_secs(2)).await;
     let after = world.invariants.borrow().leaderships();
     for (shard, (leader, ballot)) in before {
-        if leader != away && after.get(&shard) != Some(&(leader, ballot)) {
+        if first_member(leader) != first_member(away)
+            && after.get(&shard) != Some(&(leader, ballot))
+        {
             let claim = format!(
                 "shard {}: {} led in {ballot:?} and was deposed by {}, which had been isolated",
                 ShardName(shard),

@@ -233,8 +233,12 @@ fn draw_batch((keyspace, key_count): (u8, u64), random: &mut Random) -> String {
 }
 
 pub(crate) fn draw_settings(world: &World, mode: Replication, random: &mut Random) -> Settings {
-    let settings =
-        Settings::draw(mode, world.hosts.len(), multi_master::may_lose_data(&world.plan), random);
+    let settings = Settings::draw(
+        mode,
+        world.plan.server_count(),
+        multi_master::may_lose_data(&world.plan),
+        random,
+    );
     match mode == Replication::Paxos && world.plan.knobs.has_workload(NamedWorkload::Raft) {
         true => settings.with("REPLICATION", "raft"),
         false => settings,

@@ -96,6 +96,9 @@ const ALLOWANCES: &[(Allowance, &str)] = &[
     (Fixed(8), "src/deadlines.rs"),
 ];
 
+/// The tables with one element for each peer. At a node's first start, further members have yet to join.
+const PER_PEER: &str = "transport/link.rs Broker.streams Peers.by_name Peers.by_replica Peers.links Peers.member_links";
+
 pub(crate) type Sizes = BTreeMap<&'static str, usize>;
 
 /// Call when a node has started with an empty disk.
@@ -178,6 +181,7 @@ fn excess(world: &World, node: NodeIndex) -> BTreeMap<&'static str, String> {
             Some(Fixed(count)) => count,
             // Each replica of a cached key lets it expire by its own clock.
             None if name.ends_with("LocalCache.store") && has_far_clock => return None,
+            None if is_listed(PER_PEER) => world.hosts.len() - world.plan.server_count(),
             None => 0,
         };
         let limit = initial.get(name).unwrap_or(&0) + growth;

@@ -4,8 +4,9 @@
 use std::ops::RangeInclusive;
 
 use evenkeel_core::placement::catalog::{VERSION_FIRST, VERSION_SUPPORTED};
+use evenkeel_core::placement::servers::MEMBER_COUNT_MAX;
 
-use super::Knobs;
+use super::{Knobs, Plan};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, serde::Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -29,10 +30,14 @@ pub(crate) enum Setting {
     ZoneOutageS,
     /// With 0, nodes send no live copies, as during an upgrade from a release that has none.
     LiveCopies,
+    /// The nodes are the members of servers that have this many each.
+    Members,
+    /// Until healing, a server has this many at every second start.
+    MembersAfterRestart,
 }
 
 impl Setting {
-    const ALL: [Setting; 9] = [
+    const ALL: [Setting; 11] = [
         Setting::Voters,
         Setting::ClusterVersion,
         Setting::ClientsTimes,
@@ -42,6 +47,8 @@ impl Setting {
         Setting::ZoneLatencyMs,
         Setting::ZoneOutageS,
         Setting::LiveCopies,
+        Setting::Members,
+        Setting::MembersAfterRestart,
     ];
 
     pub(crate) fn name(self) -> &'static str {
@@ -55,6 +62,8 @@ impl Setting {
             Setting::ZoneLatencyMs => "zone_latency_ms",
             Setting::ZoneOutageS => "zone_outage_s",
             Setting::LiveCopies => "live_copies",
+            Setting::Members => "members",
+            Setting::MembersAfterRestart => "members_after_restart",
         }
     }
 
@@ -69,6 +78,8 @@ impl Setting {
             Setting::ZoneLatencyMs => 20..=150,
             Setting::ZoneOutageS => 1..=3_600,
             Setting::LiveCopies => 0..=1,
+            Setting::Members => 2..=node_count.min(MEMBER_COUNT_MAX.into()) as u64,
+            Setting::MembersAfterRestart => 1..=node_count.min(MEMBER_COUNT_MAX.into()) as u64 - 1,
         }
     }
 
@@ -78,6 +89,27 @@ impl Setting {
 
     fn value_in(self, entry: &str) -> Option<u64> {
         entry.strip_prefix(self.name())?.strip_prefix(" = ")?.parse().ok()
+    }
+}
+
+impl Plan {
+    /// Returns the number of processes, which is that of the nodes without `Setting::Members`.
+    pub(crate) fn server_count(&self) -> usize {
+        self.node_count / self.knobs.setting(Setting::Members).unwrap_or(1) as usize
+    }
+
+    /// Checks that the settings for members fit the nodes and each other.
+    pub(crate) fn check_members(&self) -> Result<(), String> {
+        let count = self.knobs.setting(Setting::Members).unwrap_or(1);
+        if self.server_count() * count as usize != self.node_count {
+            return Err(format!("`nodes` must be a multiple of `members`, which is {count}"));
+        }
+        match self.knobs.setting(Setting::MembersAfterRestart) {
+            Some(later) if count <= later => {
+                Err("`members_after_restart` must be less than `members`".to_owned())
+            }
+            _ => Ok(()),
+        }
     }
 }
 

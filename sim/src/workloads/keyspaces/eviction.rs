@@ -266,7 +266,7 @@ fn create(world: &World) -> String {
     format!(
         "EVENKEEL KEYSPACE CREATE pages NUMBER {KEYSPACE} REPLICATION {mode} REPLICAS {} {layout} \
          MEMORY-MAX {budget} WHEN-FULL evict EVICTION {}",
-        world.hosts.len().min(5),
+        world.plan.server_count().min(5),
         policy(world)
     )
 }

@@ -119,7 +119,7 @@ async fn select(world: &World, session: &mut PushSession) -> Option<()> {
         return Some(());
     }
     let mut random = Random::new(world.plan.seed, Client::WORKLOAD.name());
-    let replicas = world.hosts.len().min(*random.pick(&[3, 3, 3, 5]));
+    let replicas = world.plan.server_count().min(*random.pick(&[3, 3, 3, 5]));
     let (conflicts, budget) =
         (random.pick(&["siblings", "lww"]), random.pick(&[64 << 10, 16 << 20]));
     let create = format!(

@@ -66,7 +66,7 @@ pub(super) fn missing_keyspace(world: &World) -> Option<(u8, &'static str)> {
 pub(super) fn draw_change(world: &World, random: &mut Random) -> String {
     let settings = draw_all_settings(world, Replication::MultiMaster, random);
     if let Some((number, name)) = missing_keyspace(world) {
-        let replicas = world.hosts.len().min(3);
+        let replicas = world.plan.server_count().min(3);
         return settings.with("CONFLICTS", name).with("REPLICAS", replicas).create(name, number);
     }
     let (_, name) = random.pick(&KEYSPACES);

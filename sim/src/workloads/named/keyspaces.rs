@@ -31,7 +31,7 @@ pub(crate) async fn select(world: &World, session: &mut PushSession, number: u8)
             "bank NUMBER {number} REPLICATION {mode} PARTITIONER range SPLIT-AT {PREFIX}account4"
         )
     } else {
-        let replicas = world.hosts.len().min(2 + world.plan.seed as usize % 2);
+        let replicas = world.plan.server_count().min(2 + world.plan.seed as usize % 2);
         let budget = 1 << 20;
         format!(
             "named NUMBER {number} REPLICATION primary-replica REPLICAS {replicas} SHARDS 16 MEMORY-MAX {budget} EVICTION lru"
