@@ -249,6 +249,35 @@ def test_the_chart_forms_a_cluster_scales_and_updates(kubelet):
     assert [execute("get", key, pod="evenkeel-2").stdout for key in keys] == keys
 
 
+def test_pods_with_two_members_scale_down_and_return_to_one(kubelet):
+    settings = (*SETTINGS, "cluster.shards=4", "memory.node=100%")
+    four = render(*settings, "members=2", "replicas=4")
+    spec, pods = pod_of(four, "StatefulSet"), list(kubelet.addresses)[:4]
+
+    def wait_for_members(names):
+        def has_members():
+            command = "evenkeel cluster ready >&2; evenkeel cluster nodes --output=json"
+            nodes = kubelet.execute(pods[0], spec, command, check=False).stdout
+            return {node["name"] for node in json.loads(nodes or "[]")} == set(names)
+
+        wait_until(f"the members are {names}", has_members)
+
+    kubelet.config = four["ConfigMap", "evenkeel"]["data"]
+    kubelet.start_nodes(pods, spec)
+    wait_for_members([pod + suffix for pod in pods for suffix in ("", "~1")])
+    kubelet.execute(pods[0], spec, "for key in a b c d; do evenkeel set $key $key; done")
+
+    shrink = pod_of(render_upgrade(kubelet.directory, four, *settings), "Job")
+    wait_until("the job succeeds", lambda: kubelet.run_job("scale-down", shrink) == 0)
+    kubelet.stop(pods.pop())
+    spec = pod_of(render(*settings), "StatefulSet")
+    for pod in reversed(pods):
+        kubelet.stop(pod)
+        kubelet.start_nodes([pod], spec)
+    wait_for_members(pods)
+    assert kubelet.execute(pods[0], spec, "for key in a b c d; do evenkeel get $key; done").stdout == "abcd"
+
+
 def test_probes_jobs_backup_and_restore_work_in_a_hardened_cache(kubelet):
     resources = render(
         *SETTINGS,

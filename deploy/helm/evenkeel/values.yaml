@@ -24,11 +24,16 @@ image:
   pullPolicy: IfNotPresent
   pullSecrets: []
 
+# Members of the cluster in each pod, 1 to 16, and at most 128 in all. Request a core for each. More
+# than one needs release 0.5.0, a limit in `memory.node`, and `ioThreads: 0`. See
+# docs/deployment/kubernetes.md before you lower it.
+members: 1
+
 # Threads for the sockets and the TLS of clients. Request another core for each.
 ioThreads: 0
 
-# Without I/O threads, a node uses at most about one and a half cores. A CPU limit would delay its
-# heartbeats.
+# Without I/O threads, a member uses at most about one and a half cores. A CPU limit would delay
+# its heartbeats.
 resources:
   requests:
     cpu: "1"

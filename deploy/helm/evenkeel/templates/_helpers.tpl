@@ -235,6 +235,65 @@ unknown
 {{- end -}}
 {{- end }}
 
+{{/* The number of members in a pod. With --reuse-values, the value may be missing. */}}
+{{- define "evenkeel.members" -}}
+{{ default 1 .Values.members | int }}
+{{- end }}
+
+{{/*
+The number of members whose ports are open: the most that the release has had. After `members` is
+lowered, the surplus members need their ports until they are drained.
+*/}}
+{{- define "evenkeel.memberPorts" -}}
+{{- $running := lookup "v1" "ConfigMap" .Release.Namespace (include "evenkeel.name" .) -}}
+{{- max (include "evenkeel.members" .) (dig "metadata" "annotations" "evenkeel/member-ports" "1" $running) -}}
+{{- end }}
+
+{{/* Takes a size such as 2Gi or 512 MiB. Returns it in MiB, or nothing if it has another form. */}}
+{{- define "evenkeel.mebibytes" -}}
+{{- $size := toString . -}}
+{{- if regexMatch `^\d+ ?[MGT]iB?$` $size -}}
+{{- mul (regexFind `^\d+` $size | atoi) (get (dict "M" 1 "G" 1024 "T" 1048576) (regexFind "[MGT]" $size)) -}}
+{{- end -}}
+{{- end }}
+
+{{/* Fails if the pods cannot run their members. */}}
+{{- define "evenkeel.checkMembers" -}}
+{{- $members := include "evenkeel.members" . | int -}}
+{{- $config := include "evenkeel.config" . | fromYaml -}}
+{{- if dig "node" "members" "" $config -}}
+  {{- fail "set `members` instead of `config.node.members`, so that the chart opens the members' ports" -}}
+{{- end -}}
+{{- if gt $members 1 -}}
+  {{- $total := mul $members .Values.replicas -}}
+  {{- $memory := include "evenkeel.memoryLimit" . | default (dig "node" "memory_max" "" $config) | toString -}}
+  {{- if regexMatch `^v?0\.[1-4]\.` (toString .Values.image.tag) -}}
+    {{- fail "`members` needs release 0.5.0 or later: set it to 1" -}}
+  {{- else if gt $total 128 -}}
+    {{- fail (printf "`replicas` times `members` is %d, but a cluster has at most 128 members" $total) -}}
+  {{- else if dig "listen" "io_threads" 0 $config | int -}}
+    {{- fail "`members` and `ioThreads` exclude each other, because each member serves its own sockets: set `ioThreads` to 0" -}}
+  {{- else if dig "listen" "member_port_step" 1 $config | int | ne 1 -}}
+    {{- fail "the chart gives the members consecutive ports: remove `config.listen.member_port_step`" -}}
+  {{- else if not $memory -}}
+    {{- fail "`members` needs one memory limit for the pod, because each member would get the separate budgets in full: set `memory.node` to 100%" -}}
+  {{- end -}}
+
+  {{- $memoryMib := include "evenkeel.mebibytes" $memory -}}
+  {{- $podMib := include "evenkeel.mebibytes" .Values.resources.limits.memory -}}
+  {{- if and $podMib (regexMatch `^\d+ ?%$` $memory) -}}
+    {{- $memoryMib = div (mul $podMib (regexFind `^\d+` $memory | atoi)) 100 | toString -}}
+  {{- end -}}
+  {{- $diskMib := include "evenkeel.mebibytes" (dig "storage" "disk_bytes_max" "" $config) -}}
+  {{- $leastMib := mul 128 $members -}}
+  {{- if and $memoryMib (lt (int $memoryMib) $leastMib) -}}
+    {{- fail (printf "%d members need %d MiB of memory, but the limit is %s MiB: raise `resources.limits.memory` or `memory.node`" $members $leastMib $memoryMib) -}}
+  {{- else if and (int $diskMib) (lt (int $diskMib) $leastMib) -}}
+    {{- fail (printf "%d members need %d MiB of disk, but the log may use %s MiB: raise `persistence.size` or `config.storage.disk_bytes_max`" $members $leastMib $diskMib) -}}
+  {{- end -}}
+{{- end -}}
+{{- end }}
+
 {{/*
 Takes the context and a key such as `node.shutdown_delay_ms`. Returns its value in `config` in
 milliseconds, or nothing if it is not set. Like the node, it accepts durations, and keys that are

@@ -4,10 +4,18 @@ metadata:
   name: {{ include "evenkeel.name" . }}
   labels:
     {{- include "evenkeel.labels" . | nindent 4 }}
-  {{- with include "evenkeel.memoryLimit" . }}
+  {{- $memoryLimit := include "evenkeel.memoryLimit" . }}
+  {{- $memberPorts := include "evenkeel.memberPorts" . }}
+  {{- if or $memoryLimit (ne $memberPorts "1") }}
   annotations:
+    {{- with $memoryLimit }}
     # `helm upgrade` reads this to keep the limit.
     evenkeel/memory-max: {{ quote . }}
+    {{- end }}
+    {{- if ne $memberPorts "1" }}
+    # `helm upgrade` reads this to keep the ports of surplus members open.
+    evenkeel/member-ports: {{ quote $memberPorts }}
+    {{- end }}
   {{- end }}
 data:
   evenkeel.yaml: |

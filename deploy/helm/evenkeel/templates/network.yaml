@@ -1,6 +1,7 @@
 {{- $name := include "evenkeel.name" . }}
 {{- $redisPort := include "evenkeel.redisPort" . }}
 {{- $sentinelPort := include "evenkeel.sentinelPort" . }}
+{{- $further := untilStep 1 (include "evenkeel.memberPorts" . | int) 1 }}
 apiVersion: v1
 kind: Service
 metadata:
@@ -49,6 +50,10 @@ spec:
     - { name: sentinel, port: {{ . }}, targetPort: sentinel }
     {{- end }}
     - { name: peer, port: 17001, targetPort: peer }
+    {{- range $further }}
+    - { name: resp-{{ . }}, port: {{ add 7001 . }} }
+    - { name: peer-{{ . }}, port: {{ add 17001 . }} }
+    {{- end }}
 {{- if .Values.networkPolicy.enabled }}
 ---
 apiVersion: networking.k8s.io/v1
@@ -67,7 +72,7 @@ spec:
         - podSelector:
             matchLabels:
               {{- include "evenkeel.nodeLabels" . | nindent 14 }}
-      ports: [{ port: 17001 }]
+      ports: [{ port: 17001 }{{ range $further }}, { port: {{ add 17001 . }} }{{ end }}]
     - from:
         # The chart's own jobs.
         - podSelector:
@@ -76,7 +81,7 @@ spec:
         {{- with .Values.networkPolicy.clients }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
-      ports: [{ port: 7001 }, { port: 8001 }, { port: 9001 }{{ with $redisPort }}, { port: {{ . }} }{{ end }}{{ with $sentinelPort }}, { port: {{ . }} }{{ end }}]
+      ports: [{ port: 7001 }, { port: 8001 }, { port: 9001 }{{ with $redisPort }}, { port: {{ . }} }{{ end }}{{ with $sentinelPort }}, { port: {{ . }} }{{ end }}{{ range $further }}, { port: {{ add 7001 . }} }{{ end }}]
     {{- with .Values.networkPolicy.monitoring }}
     - from:
         {{- toYaml . | nindent 8 }}

@@ -2,6 +2,8 @@
 {{- if lt (int .Values.replicas) (int .Values.cluster.initialReplicas) }}
 {{- fail "`replicas` must be at least `cluster.initialReplicas`" }}
 {{- end }}
+{{- include "evenkeel.checkMembers" . }}
+{{- $members := include "evenkeel.members" . | int }}
 {{- $certificate := ternary "tls.crt" "$(EVENKEEL_NODE_NAME).pem" .Values.tls.certManager.enabled }}
 {{- $key := ternary "tls.key" "$(EVENKEEL_NODE_NAME).key" .Values.tls.certManager.enabled }}
 {{- /*
@@ -91,6 +93,11 @@ spec:
             - name: EVENKEEL_NODE_MEMORY_MAX
               value: {{ quote . }}
             {{- end }}
+            {{- if gt $members 1 }}
+            # Not in the ConfigMap, so that a pod changes its members only in its turn of an update.
+            - name: EVENKEEL_NODE_MEMBERS
+              value: {{ quote $members }}
+            {{- end }}
             - name: EVENKEEL_TLS_CERT_FILE
               value: /etc/evenkeel/tls/{{ $certificate }}
             - name: EVENKEEL_TLS_KEY_FILE
@@ -118,6 +125,10 @@ spec:
             - { name: thrift, containerPort: 9001 }
             {{- end }}
             - { name: peer, containerPort: 17001 }
+            {{- range untilStep 1 (include "evenkeel.memberPorts" . | int) 1 }}
+            - { name: resp-{{ . }}, containerPort: {{ add 7001 . }} }
+            - { name: peer-{{ . }}, containerPort: {{ add 17001 . }} }
+            {{- end }}
           # The port opens once the node has read its log and its saved keys or, on the first start, met the others.
           startupProbe:
             {{- include "evenkeel.probe" (list . "live") | nindent 12 }}

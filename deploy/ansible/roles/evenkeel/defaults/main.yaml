@@ -31,6 +31,10 @@ evenkeel_sentinel_names: [mymaster]
 evenkeel_announce_redis: ""
 evenkeel_announce_sentinel: ""
 
+# Members of the cluster that a node runs, 1 to 16, one for each core. More than one needs release
+# 0.5.0. Member k listens on evenkeel_resp_port + k and evenkeel_peer_port + k.
+evenkeel_members: 1
+
 # One memory limit for the node: a size, a percentage, none for separate budgets, or auto. With auto,
 # the nodes of a new cluster use 80% of their machine, and an existing node keeps its setting.
 evenkeel_node_memory_max: auto

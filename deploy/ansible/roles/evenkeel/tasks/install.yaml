@@ -77,6 +77,9 @@
 - name: Check the Sentinel port
   ansible.builtin.import_tasks: sentinel_port.yaml
 
+- name: Check the members
+  ansible.builtin.import_tasks: members.yaml
+
 - name: Write the configuration, if the new release accepts it
   ansible.builtin.template:
     src: evenkeel.yaml.j2
