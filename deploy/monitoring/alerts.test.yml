@@ -52,10 +52,15 @@ tests:
     interval: 1m
     input_series:
       - {series: 'up{job="evenkeel", instance="a"}', values: 1x60}
-      - {series: 'evenkeel_members_connected{job="evenkeel", instance="a"}', values: 2x60}
+      - {series: 'evenkeel_member_up{job="evenkeel", instance="a", member="n1"}', values: 1x60}
+      - {series: 'evenkeel_member_up{job="evenkeel", instance="a", member="n2"}', values: 1x60}
       - {series: 'up{job="evenkeel-2", instance="b"}', values: 1x60}
       - {series: 'up{job="evenkeel-2", instance="c"}', values: 0x60}
-      - {series: 'evenkeel_members_connected{job="evenkeel-2", instance="b"}', values: 2x60}
+      - {series: 'evenkeel_member_up{job="evenkeel-2", instance="b", member="n1"}', values: 1x60}
+      - {series: 'evenkeel_member_up{job="evenkeel-2", instance="b", member="n1~1"}', values: 1x60}
+      - {series: 'evenkeel_member_up{job="evenkeel-2", instance="b", member="n2"}', values: 1x60}
+      - {series: 'evenkeel_member_up{job="evenkeel-2", instance="b", member="n2~1"}', values: 1x60}
+      - {series: 'evenkeel_member_up{job="evenkeel-2", instance="b", member="n3"}', values: 0x60}
     alert_rule_test:
       - {alertname: EvenkeelMemberNotScraped, eval_time: 14m, exp_alerts: []}
       - alertname: EvenkeelMemberNotScraped
@@ -1002,3 +1007,149 @@ tests:
             exp_annotations:
               summary: a is dropping log lines for the sink syslog.
               runbook_url: docs/operations/runbook.md#evenkeelloglinesdropped
+
+  - name: A node with two members raises each alert once
+    interval: 1m
+    input_series:
+      - {series: 'up{job="evenkeel", instance="a"}', values: 1x60}
+      - {series: 'evenkeel_member_up{job="evenkeel", instance="a", member="n1"}', values: 1x60}
+      - {series: 'evenkeel_member_up{job="evenkeel", instance="a", member="n1~1"}', values: 1x60}
+      - {series: 'evenkeel_member_up{job="evenkeel", instance="a", member="n2"}', values: 0x60}
+      - {series: 'evenkeel_member_up{job="evenkeel", instance="a", member="n2~1"}', values: 0x60}
+      - {series: 'evenkeel_member_up{job="evenkeel", instance="a", member="n3"}', values: 0x60}
+      - {series: 'evenkeel_conditions{job="evenkeel", instance="a", member="0", kind="no_quorum"}', values: 1x60}
+      - {series: 'evenkeel_conditions{job="evenkeel", instance="a", member="1", kind="no_quorum"}', values: 1x60}
+      - {series: 'evenkeel_conditions{job="evenkeel", instance="a", member="0", kind="settings_differ"}', values: 1x60}
+      - {series: 'evenkeel_conditions{job="evenkeel", instance="a", member="1", kind="settings_differ"}', values: 1x60}
+      - {series: 'evenkeel_conditions{job="evenkeel", instance="a", member="0", kind="disk_full"}', values: 1x60}
+      - {series: 'evenkeel_conditions{job="evenkeel", instance="a", member="1", kind="disk_full"}', values: 1x60}
+      - {series: 'evenkeel_conditions{job="evenkeel", instance="a", member="0", kind="disk_stalled"}', values: 1x60}
+      - {series: 'evenkeel_conditions{job="evenkeel", instance="a", member="1", kind="disk_stalled"}', values: 1x60}
+      - {series: 'evenkeel_conditions{job="evenkeel", instance="a", member="0", kind="memory_full"}', values: 1x60}
+      - {series: 'evenkeel_conditions{job="evenkeel", instance="a", member="1", kind="memory_full"}', values: 1x60}
+      - {series: 'evenkeel_conditions{job="evenkeel", instance="a", member="0", kind="data_damaged"}', values: 1x60}
+      - {series: 'evenkeel_conditions{job="evenkeel", instance="a", member="1", kind="data_damaged"}', values: 1x60}
+      - {series: 'evenkeel_conditions{job="evenkeel", instance="a", member="0", kind="certificate_expiring"}', values: 1x60}
+      - {series: 'evenkeel_conditions{job="evenkeel", instance="a", member="1", kind="certificate_expiring"}', values: 1x60}
+      - {series: 'evenkeel_conditions{job="evenkeel", instance="a", member="0", kind="clock_skew"}', values: 1x60}
+      - {series: 'evenkeel_conditions{job="evenkeel", instance="a", member="1", kind="clock_skew"}', values: 1x60}
+      - {series: 'evenkeel_members_relayed{job="evenkeel", instance="a", member="0"}', values: 1x60}
+      - {series: 'evenkeel_members_relayed{job="evenkeel", instance="a", member="1"}', values: 1x60}
+      - {series: 'evenkeel_ready{job="evenkeel", instance="a", member="0"}', values: 1x60}
+      - {series: 'evenkeel_ready{job="evenkeel", instance="a", member="1"}', values: 0x60}
+      - {series: 'evenkeel_build_info{job="evenkeel", instance="a", member="0"}', values: 1x60}
+      - {series: 'evenkeel_build_info{job="evenkeel", instance="a", member="1"}', values: 1x60}
+      - {series: 'process_start_time_seconds{job="evenkeel", instance="a", member="0"}', values: 0+60x60}
+      - {series: 'evenkeel_connections{job="evenkeel", instance="a", member="0"}', values: 95x60}
+      - {series: 'evenkeel_connections{job="evenkeel", instance="a", member="1"}', values: 10x60}
+      - {series: 'evenkeel_connections_limit{job="evenkeel", instance="a", member="0"}', values: 100x60}
+      - {series: 'evenkeel_connections_limit{job="evenkeel", instance="a", member="1"}', values: 100x60}
+      - {series: 'evenkeel_elections_won_total{job="evenkeel", instance="a", member="0"}', values: 0+1x60}
+      - {series: 'evenkeel_elections_won_total{job="evenkeel", instance="a", member="1"}', values: 0+1x60}
+      - {series: 'evenkeel_replication_lag_entries{job="evenkeel", instance="a", member="0"}', values: 20000x60}
+      - {series: 'evenkeel_replication_lag_entries{job="evenkeel", instance="a", member="1"}', values: 30000x60}
+      - {series: 'evenkeel_members{job="evenkeel", instance="a", member="0"}', values: 5x60}
+      - {series: 'evenkeel_members{job="evenkeel", instance="a", member="1"}', values: 5x60}
+      - {series: 'evenkeel_members_connected{job="evenkeel", instance="a", member="0"}', values: 5x60}
+      - {series: 'evenkeel_members_connected{job="evenkeel", instance="a", member="1"}', values: 5x60}
+      - {series: 'evenkeel_multi_master_hints_dropped_total{job="evenkeel", instance="a", member="0"}', values: 0+1x60}
+      - {series: 'evenkeel_multi_master_hints_dropped_total{job="evenkeel", instance="a", member="1"}', values: 0+1x60}
+      - {series: 'evenkeel_fsync_duration_seconds_bucket{job="evenkeel", instance="a", member="0", le="0.1"}', values: 0x60}
+      - {series: 'evenkeel_fsync_duration_seconds_bucket{job="evenkeel", instance="a", member="1", le="0.1"}', values: 0x60}
+      - {series: 'evenkeel_fsync_duration_seconds_bucket{job="evenkeel", instance="a", member="0", le="1"}', values: 0+10x60}
+      - {series: 'evenkeel_fsync_duration_seconds_bucket{job="evenkeel", instance="a", member="1", le="1"}', values: 0+10x60}
+      - {series: 'evenkeel_fsync_duration_seconds_bucket{job="evenkeel", instance="a", member="0", le="+Inf"}', values: 0+10x60}
+      - {series: 'evenkeel_fsync_duration_seconds_bucket{job="evenkeel", instance="a", member="1", le="+Inf"}', values: 0+10x60}
+      - {series: 'process_resident_memory_bytes{job="evenkeel", instance="a", member="0"}', values: 960x60}
+      - {series: 'evenkeel_system_memory_bytes{job="evenkeel", instance="a", member="0"}', values: 1000x60}
+      - {series: 'evenkeel_system_memory_bytes{job="evenkeel", instance="a", member="1"}', values: 1000x60}
+      - {series: 'evenkeel_corrupt_reads_total{job="evenkeel", instance="a", member="0"}', values: 0+1x60}
+      - {series: 'evenkeel_corrupt_reads_total{job="evenkeel", instance="a", member="1"}', values: 0+1x60}
+      - {series: 'evenkeel_cache_disk_enabled{job="evenkeel", instance="a", member="0"}', values: 0x60}
+      # Only the sum exceeds six a minute.
+      - {series: 'evenkeel_denials_total{job="evenkeel", instance="a", member="0", reason="login_failed"}', values: 0+4x60}
+      - {series: 'evenkeel_denials_total{job="evenkeel", instance="a", member="1", reason="login_failed"}', values: 0+4x60}
+      - {series: 'evenkeel_logging_dropped_lines_total{job="evenkeel", instance="a", member="0"}', values: 0+1x60}
+    promql_expr_test:
+      - expr: count by (alertname, instance, member) (ALERTS{alertstate="firing"})
+        eval_time: 40m
+        exp_samples:
+          - {labels: '{alertname="EvenkeelMemberUnreachable", member="n2"}', value: 1}
+          - {labels: '{alertname="EvenkeelMemberUnreachable", member="n3"}', value: 1}
+          - {labels: '{alertname="EvenkeelMemberUnreachable", instance="a"}', value: 1}
+          - {labels: '{alertname="EvenkeelNoQuorum", instance="a"}', value: 1}
+          - {labels: '{alertname="EvenkeelNodeNotReady", instance="a"}', value: 1}
+          - {labels: '{alertname="EvenkeelNodeRestarting", instance="a"}', value: 1}
+          - {labels: '{alertname="EvenkeelConnectionsNearLimit", instance="a"}', value: 1}
+          - {labels: '{alertname="EvenkeelFrequentElections", instance="a"}', value: 1}
+          - {labels: '{alertname="EvenkeelReplicationLag", instance="a"}', value: 1}
+          - {labels: '{alertname="EvenkeelHintsDropped", instance="a"}', value: 1}
+          - {labels: '{alertname="EvenkeelClockSkew", instance="a"}', value: 1}
+          - {labels: '{alertname="EvenkeelMembershipOrSettings", instance="a"}', value: 1}
+          - {labels: '{alertname="EvenkeelDiskFull", instance="a"}', value: 1}
+          - {labels: '{alertname="EvenkeelDiskStalled", instance="a"}', value: 1}
+          - {labels: '{alertname="EvenkeelSlowFsync", instance="a"}', value: 1}
+          - {labels: '{alertname="EvenkeelMemoryFull", instance="a"}', value: 1}
+          - {labels: '{alertname="EvenkeelProcessMemoryHigh", instance="a"}', value: 1}
+          - {labels: '{alertname="EvenkeelCorruptionFound", instance="a"}', value: 1}
+          - {labels: '{alertname="EvenkeelDataNotRepaired", instance="a"}', value: 1}
+          - {labels: '{alertname="EvenkeelCacheDiskDisabled", instance="a"}', value: 1}
+          - {labels: '{alertname="EvenkeelCertificateExpiring", instance="a"}', value: 1}
+          - {labels: '{alertname="EvenkeelLoginFailures", instance="a"}', value: 1}
+          - {labels: '{alertname="EvenkeelLogLinesDropped", instance="a"}', value: 1}
+
+  - name: EvenkeelDiskNearlyFull judges the log of each member
+    interval: 1m
+    input_series:
+      - {series: 'up{job="evenkeel", instance="a"}', values: 1x60}
+      # Both members are nearly full.
+      - {series: 'evenkeel_log_live_bytes{job="evenkeel", instance="a", member="0"}', values: 850x60}
+      - {series: 'evenkeel_log_live_bytes{job="evenkeel", instance="a", member="1"}', values: 850x60}
+      - {series: 'evenkeel_log_cached_bytes{job="evenkeel", instance="a", member="0"}', values: 0x60}
+      - {series: 'evenkeel_log_cached_bytes{job="evenkeel", instance="a", member="1"}', values: 0x60}
+      - {series: 'evenkeel_log_capacity_bytes{job="evenkeel", instance="a", member="0"}', values: 1000x60}
+      - {series: 'evenkeel_log_capacity_bytes{job="evenkeel", instance="a", member="1"}', values: 1000x60}
+      - {series: 'evenkeel_log_size_bytes{job="evenkeel", instance="a", member="0"}', values: 900x60}
+      - {series: 'evenkeel_log_size_bytes{job="evenkeel", instance="a", member="1"}', values: 900x60}
+      - {series: 'evenkeel_log_segments{job="evenkeel", instance="a", member="0"}', values: 900x60}
+      - {series: 'evenkeel_log_segments{job="evenkeel", instance="a", member="1"}', values: 900x60}
+      # Only member 0 has keys that it may evict.
+      - {series: 'evenkeel_log_live_bytes{job="evenkeel", instance="b", member="0"}', values: 850x60}
+      - {series: 'evenkeel_log_live_bytes{job="evenkeel", instance="b", member="1"}', values: 850x60}
+      - {series: 'evenkeel_log_cached_bytes{job="evenkeel", instance="b", member="0"}', values: 700x60}
+      - {series: 'evenkeel_log_cached_bytes{job="evenkeel", instance="b", member="1"}', values: 700x60}
+      - {series: 'evenkeel_log_capacity_bytes{job="evenkeel", instance="b", member="0"}', values: 1000x60}
+      - {series: 'evenkeel_log_capacity_bytes{job="evenkeel", instance="b", member="1"}', values: 1000x60}
+      - {series: 'evenkeel_log_size_bytes{job="evenkeel", instance="b", member="0"}', values: 900x60}
+      - {series: 'evenkeel_log_size_bytes{job="evenkeel", instance="b", member="1"}', values: 900x60}
+      - {series: 'evenkeel_log_segments{job="evenkeel", instance="b", member="0"}', values: 900x60}
+      - {series: 'evenkeel_log_segments{job="evenkeel", instance="b", member="1"}', values: 900x60}
+      - {series: 'evenkeel_keyspace_evicts_when_full{job="evenkeel", instance="b", member="0", keyspace="default"}', values: 1x60}
+      - {series: 'evenkeel_keyspace_evicts_when_full{job="evenkeel", instance="b", member="1", keyspace="default"}', values: 1x60}
+      - {series: 'evenkeel_keyspace_keys{job="evenkeel", instance="b", member="0", keyspace="default"}', values: 5x60}
+      - {series: 'evenkeel_keyspace_keys{job="evenkeel", instance="b", member="1", keyspace="default"}', values: 0x60}
+      - {series: 'evenkeel_keyspace_info{job="evenkeel", instance="b", member="0", keyspace="default", eviction="lru"}', values: 1x60}
+      - {series: 'evenkeel_keyspace_info{job="evenkeel", instance="b", member="1", keyspace="default", eviction="lru"}', values: 1x60}
+      # Both members evict.
+      - {series: 'evenkeel_log_live_bytes{job="evenkeel", instance="c", member="0"}', values: 850x60}
+      - {series: 'evenkeel_log_live_bytes{job="evenkeel", instance="c", member="1"}', values: 850x60}
+      - {series: 'evenkeel_log_cached_bytes{job="evenkeel", instance="c", member="0"}', values: 700x60}
+      - {series: 'evenkeel_log_cached_bytes{job="evenkeel", instance="c", member="1"}', values: 700x60}
+      - {series: 'evenkeel_log_capacity_bytes{job="evenkeel", instance="c", member="0"}', values: 1000x60}
+      - {series: 'evenkeel_log_capacity_bytes{job="evenkeel", instance="c", member="1"}', values: 1000x60}
+      - {series: 'evenkeel_log_size_bytes{job="evenkeel", instance="c", member="0"}', values: 900x60}
+      - {series: 'evenkeel_log_size_bytes{job="evenkeel", instance="c", member="1"}', values: 900x60}
+      - {series: 'evenkeel_log_segments{job="evenkeel", instance="c", member="0"}', values: 900x60}
+      - {series: 'evenkeel_log_segments{job="evenkeel", instance="c", member="1"}', values: 900x60}
+      - {series: 'evenkeel_keyspace_evicts_when_full{job="evenkeel", instance="c", member="0", keyspace="default"}', values: 1x60}
+      - {series: 'evenkeel_keyspace_evicts_when_full{job="evenkeel", instance="c", member="1", keyspace="default"}', values: 1x60}
+      - {series: 'evenkeel_keyspace_keys{job="evenkeel", instance="c", member="0", keyspace="default"}', values: 5x60}
+      - {series: 'evenkeel_keyspace_keys{job="evenkeel", instance="c", member="1", keyspace="default"}', values: 5x60}
+      - {series: 'evenkeel_keyspace_info{job="evenkeel", instance="c", member="0", keyspace="default", eviction="lru"}', values: 1x60}
+      - {series: 'evenkeel_keyspace_info{job="evenkeel", instance="c", member="1", keyspace="default", eviction="lru"}', values: 1x60}
+    promql_expr_test:
+      - expr: count by (alertname, instance, member) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="EvenkeelDiskNearlyFull", instance="a"}', value: 1}
+          - {labels: '{alertname="EvenkeelDiskNearlyFull", instance="b"}', value: 1}

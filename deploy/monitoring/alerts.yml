@@ -1,4 +1,7 @@
 # Prometheus alert rules. docs/operations/runbook.md has an entry for each alert.
+#
+# A node with several members reports its series with the label `member`. The rules aggregate over it,
+# so that a node raises an alert once.
 groups:
   - name: evenkeel-availability
     rules:
@@ -19,16 +22,25 @@ groups:
         annotations:
           summary: "Prometheus cannot scrape {{ $labels.instance }}."
           runbook_url: docs/operations/runbook.md#evenkeelnodedown
+      # A further member, NAME~NUMBER, is scraped with its node.
       - alert: EvenkeelMemberNotScraped
-        expr: max by (job) (evenkeel_members_connected) > count by (job) (up{job=~"evenkeel.*"})
+        expr: |-
+          sum by (job) (max by (job, member) (evenkeel_member_up{member!~".+~[0-9]+"}))
+          > count by (job) (up{job=~"evenkeel.*"})
         for: 15m
         labels: {severity: warning}
         annotations:
           summary: "The cluster has more running members than Prometheus has targets."
           runbook_url: docs/operations/runbook.md#evenkeelmembernotscraped
-      # A member counts as up while a third node relays its link.
+      # A member counts as up while a third node relays its link. In this metric, `member` is the name of
+      # the peer. A further member is reported under the name of its node, and `peer` keeps the series
+      # distinct until they are aggregated.
       - alert: EvenkeelMemberUnreachable
-        expr: min by (job, member) (evenkeel_member_up) == 0 or evenkeel_members_relayed > 0
+        expr: |-
+          min by (job, member) (
+            label_replace(label_replace(evenkeel_member_up, "peer", "$1", "member", "(.+)"), "member", "$1", "member", "(.+)~[0-9]+")
+          ) == 0
+          or max without (member) (evenkeel_members_relayed) > 0
         for: 2m
         labels: {severity: warning}
         annotations:
@@ -37,7 +49,7 @@ groups:
             {{- else }}{{ $labels.instance }} reaches a member only through a third node.{{ end }}
           runbook_url: docs/operations/runbook.md#evenkeelmemberunreachable
       - alert: EvenkeelNoQuorum
-        expr: evenkeel_conditions{kind="no_quorum"} > 0
+        expr: max without (member) (evenkeel_conditions{kind="no_quorum"}) > 0
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -51,14 +63,14 @@ groups:
           summary: "Shards of the keyspace {{ $labels.keyspace }} have no leader."
           runbook_url: docs/operations/runbook.md#evenkeelshardwithoutleader
       - alert: EvenkeelNodeNotReady
-        expr: evenkeel_ready == 0
+        expr: min without (member) (evenkeel_ready) == 0
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has not been ready for 10 minutes."
           runbook_url: docs/operations/runbook.md#evenkeelnodenotready
       - alert: EvenkeelNodeRestarting
-        expr: changes(process_start_time_seconds[30m]) > 2 and on (job, instance) evenkeel_build_info
+        expr: max without (member) (changes(process_start_time_seconds[30m])) > 2 and on (job, instance) evenkeel_build_info
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has restarted more than twice in 30 minutes."
@@ -82,8 +94,9 @@ groups:
         annotations:
           summary: "The 99th percentile of the {{ $labels.class }} latency on {{ $labels.instance }} is above 500 ms."
           runbook_url: docs/operations/runbook.md#evenkeelhighlatency
+      # Each member has its own part of the limit.
       - alert: EvenkeelConnectionsNearLimit
-        expr: evenkeel_connections / evenkeel_connections_limit > 0.9
+        expr: max without (member) (evenkeel_connections / evenkeel_connections_limit) > 0.9
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -93,14 +106,14 @@ groups:
   - name: evenkeel-replication
     rules:
       - alert: EvenkeelFrequentElections
-        expr: changes(evenkeel_elections_won_total[15m]) > 5
+        expr: max without (member) (changes(evenkeel_elections_won_total[15m])) > 5
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} keeps winning elections, so leaders are not stable."
           runbook_url: docs/operations/runbook.md#evenkeelfrequentelections
       - alert: EvenkeelReplicationLag
-        expr: evenkeel_replication_lag_entries > 10000 and evenkeel_members_connected == evenkeel_members
+        expr: max without (member) (evenkeel_replication_lag_entries > 10000 and evenkeel_members_connected == evenkeel_members)
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -114,7 +127,7 @@ groups:
           summary: "The rebalancer has been blocked for 15 minutes."
           runbook_url: docs/operations/runbook.md#evenkeelrebalancerblocked
       - alert: EvenkeelHintsDropped
-        expr: rate(evenkeel_multi_master_hints_dropped_total[5m]) > 0
+        expr: sum without (member) (rate(evenkeel_multi_master_hints_dropped_total[5m])) > 0
         for: 15m
         labels: {severity: warning}
         annotations:
@@ -130,7 +143,7 @@ groups:
           summary: "The clock of {{ $labels.instance }} disagrees with that of a member."
           runbook_url: docs/operations/runbook.md#evenkeelclockskew
       - alert: EvenkeelMembershipOrSettings
-        expr: evenkeel_conditions{kind=~"settings_differ|peer_refused|waiting_for_member|join_blocked"} > 0
+        expr: max without (member) (evenkeel_conditions{kind=~"settings_differ|peer_refused|waiting_for_member|join_blocked"}) > 0
         for: 30m
         labels: {severity: warning}
         annotations:
@@ -156,42 +169,46 @@ groups:
       # 5. The log's files leave less than a tenth of their size to grow into. The free bytes of case 4
       #    ignore the device until it is full.
       # The last three do not apply while a cache on disk has keys to evict and no write is refused.
+      #
+      # Each member has its own log and is judged by its own share of the limit.
       - alert: EvenkeelDiskNearlyFull
         expr: |-
-          evenkeel_log_live_bytes / 0.95 > (
-            evenkeel_log_capacity_bytes
-            or evenkeel_log_size_bytes
-            + clamp_min(evenkeel_log_free_bytes - clamp_min(evenkeel_log_segments_free, 4) * evenkeel_log_size_bytes / evenkeel_log_segments, 0)
-          ) - 7 * evenkeel_log_size_bytes / evenkeel_log_segments
-          or (
-            7 * (evenkeel_log_live_bytes - evenkeel_log_cached_bytes)
-            - 6 * max_over_time((evenkeel_log_live_bytes - evenkeel_log_cached_bytes)[1h:15s] offset 5m)
-            > (evenkeel_log_live_bytes - evenkeel_log_cached_bytes) / 0.8
-            or (evenkeel_log_live_bytes - evenkeel_log_cached_bytes) / 0.8
-          ) > evenkeel_log_capacity_bytes - 7 * evenkeel_log_size_bytes / evenkeel_log_segments
-          or (
-            (
+          max without (member) (
+            evenkeel_log_live_bytes / 0.95 > (
+              evenkeel_log_capacity_bytes
+              or evenkeel_log_size_bytes
+              + clamp_min(evenkeel_log_free_bytes - clamp_min(evenkeel_log_segments_free, 4) * evenkeel_log_size_bytes / evenkeel_log_segments, 0)
+            ) - 7 * evenkeel_log_size_bytes / evenkeel_log_segments
+            or (
+              7 * (evenkeel_log_live_bytes - evenkeel_log_cached_bytes)
+              - 6 * max_over_time((evenkeel_log_live_bytes - evenkeel_log_cached_bytes)[1h:15s] offset 5m)
+              > (evenkeel_log_live_bytes - evenkeel_log_cached_bytes) / 0.8
+              or (evenkeel_log_live_bytes - evenkeel_log_cached_bytes) / 0.8
+            ) > evenkeel_log_capacity_bytes - 7 * evenkeel_log_size_bytes / evenkeel_log_segments
+            or (
               (
-                7 * evenkeel_log_live_bytes - 6 * max_over_time(evenkeel_log_live_bytes[1h] offset 5m)
-                > evenkeel_log_live_bytes / 0.8
-                or evenkeel_log_live_bytes / 0.8
-              ) > (
-                evenkeel_log_capacity_bytes
-                or evenkeel_log_size_bytes
-                + clamp_min(evenkeel_log_free_bytes - clamp_min(evenkeel_log_segments_free, 4) * evenkeel_log_size_bytes / evenkeel_log_segments, 0)
-              ) - 7 * evenkeel_log_size_bytes / evenkeel_log_segments
-              or max_over_time(evenkeel_log_free_bytes[5m]) < 5 * evenkeel_log_size_bytes / evenkeel_log_segments + 0.1 * evenkeel_log_size_bytes
-              or max_over_time(
-                (evenkeel_log_capacity_bytes - evenkeel_log_size_bytes * (1 - evenkeel_log_segments_free / evenkeel_log_segments))[5m:15s]
-              ) < 0.1 * evenkeel_log_size_bytes
-            )
-            unless on (job, instance) (
-              evenkeel_keyspace_evicts_when_full == 1
-              and on (job, instance, keyspace) (
-                evenkeel_keyspace_keys > 0 and on (job, instance, keyspace) evenkeel_keyspace_info{eviction!~"none|volatile-.*"}
-                or evenkeel_keyspace_expiring_keys > 0 and on (job, instance, keyspace) evenkeel_keyspace_info{eviction=~"volatile-.*"}
+                (
+                  7 * evenkeel_log_live_bytes - 6 * max_over_time(evenkeel_log_live_bytes[1h] offset 5m)
+                  > evenkeel_log_live_bytes / 0.8
+                  or evenkeel_log_live_bytes / 0.8
+                ) > (
+                  evenkeel_log_capacity_bytes
+                  or evenkeel_log_size_bytes
+                  + clamp_min(evenkeel_log_free_bytes - clamp_min(evenkeel_log_segments_free, 4) * evenkeel_log_size_bytes / evenkeel_log_segments, 0)
+                ) - 7 * evenkeel_log_size_bytes / evenkeel_log_segments
+                or max_over_time(evenkeel_log_free_bytes[5m]) < 5 * evenkeel_log_size_bytes / evenkeel_log_segments + 0.1 * evenkeel_log_size_bytes
+                or max_over_time(
+                  (evenkeel_log_capacity_bytes - evenkeel_log_size_bytes * (1 - evenkeel_log_segments_free / evenkeel_log_segments))[5m:15s]
+                ) < 0.1 * evenkeel_log_size_bytes
               )
-              unless on (job, instance) increase(evenkeel_disk_full_refusals_total[10m]) > 0
+              unless on (job, instance, member) (
+                evenkeel_keyspace_evicts_when_full == 1
+                and on (job, instance, member, keyspace) (
+                  evenkeel_keyspace_keys > 0 and on (job, instance, member, keyspace) evenkeel_keyspace_info{eviction!~"none|volatile-.*"}
+                  or evenkeel_keyspace_expiring_keys > 0 and on (job, instance, member, keyspace) evenkeel_keyspace_info{eviction=~"volatile-.*"}
+                )
+                unless on (job, instance, member) increase(evenkeel_disk_full_refusals_total[10m]) > 0
+              )
             )
           )
         for: 2m
@@ -201,35 +218,35 @@ groups:
           runbook_url: docs/operations/runbook.md#evenkeeldisknearlyfull
       # A node does not report this condition while eviction can make room.
       - alert: EvenkeelDiskFull
-        expr: evenkeel_conditions{kind="disk_full"} > 0
+        expr: max without (member) (evenkeel_conditions{kind="disk_full"}) > 0
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: "The disk of {{ $labels.instance }} is full and writes are refused."
           runbook_url: docs/operations/runbook.md#evenkeeldiskfull
       - alert: EvenkeelDiskStalled
-        expr: evenkeel_conditions{kind="disk_stalled"} > 0
+        expr: max without (member) (evenkeel_conditions{kind="disk_stalled"}) > 0
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: "The disk of {{ $labels.instance }} does not complete writes."
           runbook_url: docs/operations/runbook.md#evenkeeldiskstalled
       - alert: EvenkeelSlowFsync
-        expr: histogram_quantile(0.99, rate(evenkeel_fsync_duration_seconds_bucket[5m])) > 0.1
+        expr: histogram_quantile(0.99, sum without (member) (rate(evenkeel_fsync_duration_seconds_bucket[5m]))) > 0.1
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: "The 99th percentile of the fsync latency on {{ $labels.instance }} is above 100 ms."
           runbook_url: docs/operations/runbook.md#evenkeelslowfsync
       - alert: EvenkeelMemoryFull
-        expr: evenkeel_conditions{kind="memory_full"} > 0
+        expr: max without (member) (evenkeel_conditions{kind="memory_full"}) > 0
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: "A keyspace on {{ $labels.instance }} exceeds its memory budget and writes are refused."
           runbook_url: docs/operations/runbook.md#evenkeelmemoryfull
       - alert: EvenkeelProcessMemoryHigh
-        expr: process_resident_memory_bytes / (evenkeel_system_memory_bytes > 0) > 0.95
+        expr: max without (member) (process_resident_memory_bytes) / max without (member) (evenkeel_system_memory_bytes > 0) > 0.95
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -237,22 +254,24 @@ groups:
           runbook_url: docs/operations/runbook.md#evenkeelprocessmemoryhigh
       - alert: EvenkeelCorruptionFound
         expr: |-
-          increase(evenkeel_corrupt_reads_total[1h]) > 0
-          or increase(evenkeel_scrub_corrupt_values_total[1h]) > 0
-          or increase(evenkeel_cache_disk_corrupt_reads_total[1h]) > 0
+          sum without (member) (
+            increase(evenkeel_corrupt_reads_total[1h]) > 0
+            or increase(evenkeel_scrub_corrupt_values_total[1h]) > 0
+            or increase(evenkeel_cache_disk_corrupt_reads_total[1h]) > 0
+          )
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has found corrupt data on its disk."
           runbook_url: docs/operations/runbook.md#evenkeelcorruptionfound
       - alert: EvenkeelDataNotRepaired
-        expr: evenkeel_conditions{kind="data_damaged"} > 0
+        expr: max without (member) (evenkeel_conditions{kind="data_damaged"}) > 0
         for: 15m
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} has been waiting for intact copies of its data for 15 minutes."
           runbook_url: docs/operations/runbook.md#evenkeeldatanotrepaired
       - alert: EvenkeelCacheDiskDisabled
-        expr: evenkeel_cache_disk_enabled == 0
+        expr: max without (member) (evenkeel_cache_disk_enabled) == 0
         for: 15m
         labels: {severity: warning}
         annotations:
@@ -263,22 +282,22 @@ groups:
     rules:
       - alert: EvenkeelCertificateExpiring
         expr: |-
-          evenkeel_certificate_expiry_timestamp_seconds - time() < 14 * 86400
-          or on (job, instance) evenkeel_conditions{kind="certificate_expiring"} > 0
+          min without (member) (evenkeel_certificate_expiry_timestamp_seconds) - time() < 14 * 86400
+          or on (job, instance) max without (member) (evenkeel_conditions{kind="certificate_expiring"}) > 0
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: "A certificate that {{ $labels.instance }} uses expires soon."
           runbook_url: docs/operations/runbook.md#evenkeelcertificateexpiring
       - alert: EvenkeelLoginFailures
-        expr: rate(evenkeel_denials_total{reason="login_failed"}[5m]) > 0.1
+        expr: sum without (member) (rate(evenkeel_denials_total{reason="login_failed"}[5m])) > 0.1
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} refuses more than six logins a minute."
           runbook_url: docs/operations/runbook.md#evenkeelloginfailures
       - alert: EvenkeelLogLinesDropped
-        expr: rate(evenkeel_logging_dropped_lines_total[5m]) > 0
+        expr: sum without (member) (rate(evenkeel_logging_dropped_lines_total[5m])) > 0
         for: 10m
         labels: {severity: warning}
         annotations:
