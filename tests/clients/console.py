@@ -686,6 +686,40 @@ def shows_128_nodes_with_a_blocked_or_failing_rebalancer(page):
     expect(page.locator(".shard-rows svg")).to_have_count(3)
 
 
+def groups_the_members_of_a_node_and_counts_their_memory_pool_once(page):
+    names = [f"node-{number}{suffix}" for suffix in ("~1", "") for number in (1, 2, 3)]
+    member = api("GET", "/nodes")["nodes"][0] | {"state": "up", "liveness": "alive"}
+    nodes = [member | {"name": name} for name in names]
+    for node in nodes[2::3]:
+        node.update(state="down", liveness="dead")
+    figures = api("GET", "/stats")["nodes"][0] | {"age_ms": 0, "memory_used_bytes": 2**20, "memory_max_bytes": 2**23}
+    status = api("GET", "/status") | {"nodes": 6, "nodes_connected": 4, "healthy": False, "conditions": []}
+    keyspaces = [it | {"memory_auto": True} for it in api("GET", "/keyspaces")["keyspaces"]]
+    stats = [figures | {"name": name} for name in names]
+    page.route("**/v1/nodes", lambda route: route.fulfill(json={"nodes": nodes}))
+    page.route("**/v1/stats", lambda route: route.fulfill(json={"nodes": stats}))
+    page.route("**/v1/status", lambda route: route.fulfill(json=status))
+    page.route("**/v1/keyspaces", lambda route: route.fulfill(json={"keyspaces": keyspaces}))
+    visit(page, "Overview")
+    health = page.get_by_role("region", name="Health")
+    expect(health).to_contain_text("2 of 3 nodes and 4 of 6 members are up")
+    expect(health.get_by_role("listitem")).to_have_text([re.compile("^node-3 is down")])
+    expect(page.locator(".figures")).to_contain_text("of 16 MiB")
+
+    visit(page, "Nodes")
+    table = page.get_by_role("region", name="Nodes", exact=True)
+    expect(table.locator("tbody tr")).to_have_count(9)
+    expect(table.locator("tbody tr")).to_contain_text(["2 members", "node-1", "node-1~1", "node-2"])
+    expect(table.get_by_role("button")).to_have_count(3)
+    expect(table.locator("tbody tr").first).to_contain_text("2 MiB of 8 MiB")
+    expect(page.locator(".shard-rows svg")).to_have_count(3)
+    for keyspace in keyspaces:
+        keyspace["memory_auto"] = False
+    expect(table.locator("tbody tr").first).to_contain_text("2 MiB of 16 MiB")
+    page.unroute_all(behavior="wait")
+    expect(table.locator("tbody tr")).to_have_count(3)
+
+
 def fits_every_page_into_400_pixels(page):
     page.set_viewport_size({"width": 400, "height": 800})
     for title in ["Overview", "Nodes", "Keyspaces", "Keys", "Memory", "Commands", "Activity", "Access"]:
@@ -847,6 +881,7 @@ STEPS = [
     rebalances_the_leaders,
     pauses_configures_and_resumes_the_rebalancer,
     shows_128_nodes_with_a_blocked_or_failing_rebalancer,
+    groups_the_members_of_a_node_and_counts_their_memory_pool_once,
     fits_every_page_into_400_pixels,
     warns_of_a_star_in_a_grant_and_lists_keys_that_a_user_cannot_read,
     gives_a_reader_no_admin_controls_and_signs_it_out_when_revoked,

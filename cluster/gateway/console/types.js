@@ -52,6 +52,11 @@
  */
 
 /**
+ * A node: one process. Its first member has its name, and each further one has `~` and a number after it.
+ * @typedef {{name: string, members: Member[]}} Server
+ */
+
+/**
  * @typedef {object} NodeStats
  * @property {string} name
  * @property {number} age_ms

@@ -4,7 +4,14 @@
 /** @import { Child } from "../lib/dom.js" */
 /** @import { Tone } from "./widgets.js" */
 import { sentence } from "../lib/api.js";
-import { cluster, isDown, lacksOnlyLink } from "../lib/cluster.js";
+import {
+  cluster,
+  countNodes,
+  hasFurtherMembers,
+  isDown,
+  lacksOnlyLink,
+  serverName,
+} from "../lib/cluster.js";
 import { h } from "../lib/dom.js";
 import { count, duration, integer } from "../lib/format.js";
 import { icon } from "./icons.js";
@@ -37,7 +44,8 @@ export function health() {
     return { tone: "info", word: "Unknown", headline: "The cluster's health is unknown" };
   }
   if (status.healthy) return { tone: "good", word: "Healthy", headline: "The cluster is healthy" };
-  if (status.shards_with_leader < status.shards || status.nodes_connected * 2 <= status.nodes) {
+  const { up, all } = countNodes(status);
+  if (status.shards_with_leader < status.shards || up * 2 <= all) {
     return { tone: "bad", word: "Unavailable", headline: "Some data is unavailable" };
   }
   return { tone: "warn", word: "Degraded", headline: "The cluster needs attention" };
@@ -46,8 +54,10 @@ export function health() {
 /** @param {Status} status */
 export function healthPanel(status) {
   const { tone, headline } = health();
+  const { up, all } = countNodes(status);
+  const members = hasFurtherMembers() ? ` and ${status.nodes_connected} of ${status.nodes} members` : "";
   const summary =
-    `${status.nodes_connected} of ${count(status.nodes, "node")} ${status.nodes === 1 ? "is" : "are"} up, and ` +
+    `${up} of ${count(all, "node")}${members} ${status.nodes === 1 ? "is" : "are"} up, and ` +
     `${integer(status.shards_with_leader)} of ${count(status.shards, "shard")} have a leader.`;
   const items = problems(status).map(({ key, title, detail, ms }) =>
     h(
@@ -74,10 +84,10 @@ export function healthPanel(status) {
  */
 function problems({ conditions, node, shards, shards_with_leader }) {
   const { compare } = new Intl.Collator("en", { numeric: true });
-  const allDown = cluster.members.filter(({ name }) => isDown(name));
+  const allDown = firstMembers().filter(({ name }) => isDown(name));
   const summarized = new Set(allDown.length > NAME_COUNT_MAX ? allDown.map((it) => it.name) : []);
   const sorted = conditions
-    .filter(({ kind, peer }) => kind !== "peer_down" || !summarized.has(peer ?? ""))
+    .filter(({ kind, peer }) => kind !== "peer_down" || !summarized.has(serverName(peer ?? "")))
     .toSorted((a, b) => compare(a.node, b.node));
   // One node with a wrong clock or setting reports every peer, which is still one problem.
   const groups = Map.groupBy(sorted, ({ kind, peer }) =>
@@ -89,7 +99,9 @@ function problems({ conditions, node, shards, shards_with_leader }) {
     detail: reports(group),
     ms: Math.max(...group.map((it) => it.duration_ms)),
   }));
-  const down = cluster.members
+  // A node that is down stands for its members.
+  const down = cluster.servers
+    .flatMap(({ members }) => (members[0].state === "down" ? [members[0]] : members))
     .filter(({ name }) => !summarized.has(name))
     .filter(({ name, state }) => state === "down" && !groups.has(`peer_down ${name}`))
     .map(({ name }) => {
@@ -108,6 +120,10 @@ function problems({ conditions, node, shards, shards_with_leader }) {
   return [...outage, ...down, ...found, ...(isNew ? [leaderless] : [])];
 }
 
+function firstMembers() {
+  return cluster.servers.map(({ members }) => members[0]);
+}
+
 /**
  * Lists many nodes that are down as one problem, by zone.
  * @param {typeof cluster.members} down
@@ -116,7 +132,7 @@ function outageOf(down) {
   const detail = Array.from(
     Map.groupBy(down, (it) => it.zone),
     ([zone, members]) => {
-      const size = cluster.members.filter((it) => it.zone === zone).length;
+      const size = firstMembers().filter((it) => it.zone === zone).length;
       const names = members.map((it) => it.name).join(", ");
       return h("p", {}, zone ? `${members.length} of ${size} in zone ${zone}: ${names}` : names);
     },
@@ -163,5 +179,5 @@ function reports(group) {
 
 /** @param {Condition[]} conditions */
 function reportersOf(conditions) {
-  return [...new Set(conditions.map((it) => it.node))];
+  return [...new Set(conditions.map((it) => serverName(it.node)))];
 }

@@ -214,7 +214,7 @@ function settings(partitioner, eviction, keyspace) {
     ...rangeSettings(keyspace),
     {
       name: "memory_max_bytes",
-      element: field("Memory budget", memory.element, "On each node."),
+      element: field("Memory budget", memory.element, "On each node, or on each member if a node runs several."),
       read: () => memory.read() ?? (keyspace ? 0 : null),
     },
     {

@@ -2,7 +2,14 @@
 
 /** @import { Keyspace, Member, Placement, Shard } from "../types.js" */
 import { explain, path, request } from "../lib/api.js";
-import { cluster, isDown, usesConsensus } from "../lib/cluster.js";
+import {
+  cluster,
+  groupByServer,
+  isDown,
+  joinedServers,
+  serverName,
+  usesConsensus,
+} from "../lib/cluster.js";
 import { h, patch } from "../lib/dom.js";
 import { count, integer } from "../lib/format.js";
 import { sleep } from "../lib/poll.js";
@@ -68,7 +75,8 @@ export async function drain(name) {
     await settle(report, signal, name);
     /** @type {{nodes: Member[]}} */
     const { nodes } = await request("GET", "/nodes", { signal });
-    const left = nodes.find((node) => node.name === name)?.replicas ?? 0;
+    const members = groupByServer(nodes).find((it) => it.name === name)?.members ?? [];
+    const left = members.reduce((sum, it) => sum + it.replicas, 0);
     if (left === 0) return { tone: "good", text: `\`${name}\` is drained.` };
     const remedy = "If no other available node can take them, add a node and drain again.";
     return { tone: "warn", text: `\`${name}\` still holds ${count(left, "replica")}. ${remedy}` };
@@ -76,13 +84,8 @@ export async function drain(name) {
 }
 
 export async function rebalance() {
-  const members = cluster.members.filter((member) => member.state !== "pending");
-  const down = members.filter((member) => isDown(member.name));
-  const excluded = checkboxes(
-    "Nodes to leave out",
-    members.map((it) => it.name),
-    down.map((it) => it.name),
-  );
+  const names = joinedServers().map((it) => it.name);
+  const excluded = checkboxes("Nodes to leave out", names, names.filter(isDown));
   const text =
     "Replicas and then leaders are spread evenly over the nodes, while the cluster keeps serving requests. This releases pinned shards and excluded nodes, including drained ones. A node that you leave out is excluded until you choose Rebalance again.";
   if (!(await confirm("Rebalance the cluster?", "Rebalance", h("p", {}, text), excluded.element)))
@@ -178,9 +181,10 @@ async function withProgress(title, task) {
  * @param {string} [drained]
  */
 async function settle(report, signal, drained = "") {
+  const isDrained = (/** @type {string} */ member) => serverName(member) === drained;
   /** @param {Shard} shard */
   const isLeaving = (shard) =>
-    shard.current_replicas.includes(drained) && !shard.replicas.includes(drained);
+    shard.current_replicas.some(isDrained) && !shard.replicas.some(isDrained);
   for (;;) {
     try {
       /** @type {{keyspaces: Keyspace[]}} */

@@ -1,8 +1,8 @@
 // A picture of which node leads and holds which shard. Each node has a grid with one cell per shard.
 // The cells of one role form one path, so the number of elements does not depend on the shards.
 
-/** @import { Keyspace, Shard } from "../types.js" */
-import { cluster, hasManyNodes, isDown } from "../lib/cluster.js";
+/** @import { Keyspace, Server, Shard } from "../types.js" */
+import { hasManyNodes, isDown, joinedServers } from "../lib/cluster.js";
 import { h, onResize, patch, svg } from "../lib/dom.js";
 import { integer } from "../lib/format.js";
 
@@ -43,10 +43,9 @@ export function shardMap(signal, keyspace, onSelect) {
     // The style sheet puts the labels beside the grids if there is room.
     const labelWidth = parseFloat(getComputedStyle(rows).getPropertyValue("--label-width"));
     grid = layOut(state.shards.length, rows.clientWidth - labelWidth, hasManyNodes());
-    const members = cluster.members.filter((member) => member.state !== "pending");
     patch(
       rows,
-      members.map((it) => nodeRow(it.name, isDown(it.name), state.shards, grid)),
+      joinedServers().map((it) => nodeRow(it, isDown(it.name), state.shards, grid)),
     );
     outline();
   };
@@ -109,16 +108,18 @@ function layOut(count, width, isDense = false) {
 }
 
 /**
- * @param {string} name
+ * @param {Server} server
  * @param {boolean} isDown
  * @param {Shard[]} shards
  * @param {ReturnType<typeof layOut>} grid
  */
-function nodeRow(name, isDown, shards, { width, height, cell }) {
+function nodeRow({ name, members }, isDown, shards, { width, height, cell }) {
+  const names = new Set(members.map((it) => it.name));
+  const isOwn = (/** @type {string} */ member) => names.has(member);
   const cells = { leader: "", replica: "", moving: "", offline: "", absent: "" };
-  for (const shard of shards) cells[roleOf(shard, name, isDown)] += cell(shard.shard);
-  const leads = shards.filter((shard) => shard.leader === name).length;
-  const holds = shards.filter((shard) => shard.replicas.includes(name)).length;
+  for (const shard of shards) cells[roleOf(shard, isOwn, isDown)] += cell(shard.shard);
+  const leads = shards.filter((shard) => isOwn(shard.leader ?? "")).length;
+  const holds = shards.filter((shard) => shard.replicas.some(isOwn)).length;
   const summary = `${isDown ? "down" : `leads ${integer(leads)}`}, holds ${integer(holds)}`;
   const paths = Object.entries(cells).map(([role, d]) => svg("path", { class: role, d }));
   return h(
@@ -131,19 +132,16 @@ function nodeRow(name, isDown, shards, { width, height, cell }) {
 
 /**
  * @param {Shard} shard
- * @param {string} node
+ * @param {(member: string) => boolean} isOwn Whether the node runs a member.
  * @param {boolean} isDown
  * @returns {keyof typeof ROLES}
  */
-function roleOf(shard, node, isDown) {
-  const [isWanted, isCurrent] = [
-    shard.replicas.includes(node),
-    shard.current_replicas.includes(node),
-  ];
-  if (!isWanted && !isCurrent) return "absent";
+function roleOf(shard, isOwn, isDown) {
+  const [wanted, current] = [shard.replicas.find(isOwn), shard.current_replicas.find(isOwn)];
+  if (!wanted && !current) return "absent";
   if (isDown) return "offline";
-  if (shard.leader === node) return "leader";
-  return isWanted && isCurrent ? "replica" : "moving";
+  if (isOwn(shard.leader ?? "")) return "leader";
+  return wanted === current ? "replica" : "moving";
 }
 
 /**

@@ -30,7 +30,7 @@ export function activityPage(signal) {
   });
   const header = pageHeader(
     "Activity",
-    "The hottest keys of the cluster, and what this node has recorded since it started.",
+    "The hottest keys of the cluster, and what this node has recorded since it started. Slow requests are those of its first member if it runs several.",
   );
   const hot = live(signal, () => request("GET", "/hot-keys", { signal }), hotKeyTable);
   const cards = [

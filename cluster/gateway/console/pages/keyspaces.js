@@ -51,7 +51,7 @@ export function keyspacesPage(signal, route) {
   });
   const header = pageHeader(
     "Keyspaces",
-    "Each keyspace has its own replication mode and memory budget. Keys and memory are those of this node.",
+    "Each keyspace has its own replication mode and memory budget. Keys and memory are those of this node, or of its first member if it runs several.",
     toggle,
     allows("admin") && createButton("Create keyspace", () => createKeyspace().then(region.refresh)),
   );
@@ -123,8 +123,9 @@ function cacheCard(caches) {
     ({ name }) => ({ key: name }),
   );
   const explanation =
-    "The figures are those of this node since its start. The eviction age is how long the cache " +
-    "had kept the keys that it evicted last. It is normal for a cache to use all of its disk space.";
+    "The figures are those of this node since its start, or of its first member if it runs " +
+    "several. The eviction age is how long the cache had kept the keys that it evicted last. " +
+    "It is normal for a cache to use all of its disk space.";
   return card("Caches on disk", null, figures, h("footer", { class: "hint" }, explanation));
 }
 

@@ -10,7 +10,18 @@ import { retryNotice } from "../components/live.js";
 import { rebalancerLine } from "../components/rebalancer.js";
 import { loading, pageHeader } from "../components/widgets.js";
 import { now } from "../lib/clock.js";
-import { cluster, colorOf, hasManyNodes, latestFigures, onClusterChange } from "../lib/cluster.js";
+import {
+  cluster,
+  colorOf,
+  countNodes,
+  figuresOf,
+  hasFurtherMembers,
+  hasManyNodes,
+  joinedServers,
+  latestFigures,
+  memoryMax,
+  onClusterChange,
+} from "../lib/cluster.js";
 import { h, patch } from "../lib/dom.js";
 import { NONE, compact, latency, percent, size } from "../lib/format.js";
 import { highest, hitRatio, total } from "../lib/history.js";
@@ -27,7 +38,7 @@ const CHARTS = [
   },
   {
     title: "Latency",
-    unit: "on the slowest node",
+    unit: "on the slowest member",
     series: () => [
       {
         name: "p99",
@@ -132,17 +143,11 @@ function currentRange() {
 function perNode(figure) {
   if (hasManyNodes())
     return [{ name: "All nodes", color: "series-0", value: (it) => total(it.nodes, figure) }];
-  return cluster.members
-    .filter((member) => member.state !== "pending")
-    .map(({ name }) => ({
-      name,
-      color: colorOf(name),
-      value: (sample) =>
-        total(
-          sample.nodes.filter((node) => node.name === name),
-          figure,
-        ),
-    }));
+  return joinedServers().map(({ name, members }) => ({
+    name,
+    color: colorOf(name),
+    value: (sample) => total(figuresOf(members, sample.nodes), figure),
+  }));
 }
 
 /** @param {Status} status */
@@ -154,6 +159,10 @@ function figures(status) {
   const sum = (figure, format = compact) => show(total(nodes, figure), format);
   const free = total(nodes, (it) => it.disk_free_bytes);
   const down = status.nodes - status.nodes_connected;
+  const { up, all } = countNodes(status);
+  const downText = down ? `${down} down` : "none down";
+  const limits = cluster.servers.flatMap((it) => memoryMax(figuresOf(it.members, nodes)) ?? []);
+  const memoryLimit = limits.length ? limits.reduce((a, b) => a + b) : null;
   const [p99, p50] = [
     highest(nodes, (it) => it.latency_p99_us),
     highest(nodes, (it) => it.latency_p50_us),
@@ -161,8 +170,8 @@ function figures(status) {
   const tiles = [
     [
       "Nodes up",
-      `${status.nodes_connected} of ${status.nodes}`,
-      down ? `${down} down` : "none down",
+      `${up} of ${all}`,
+      hasFurtherMembers() ? `${status.nodes_connected} of ${status.nodes} members` : downText,
     ],
     [
       "Requests per second",
@@ -175,11 +184,7 @@ function figures(status) {
       show(hitRatio(nodes), percent),
       `of ${sum((it) => it.rates && it.rates.hits + it.rates.misses)} reads per second`,
     ],
-    [
-      "Memory",
-      sum((it) => it.memory_used_bytes, size),
-      `of ${sum((it) => it.memory_max_bytes, size)}`,
-    ],
+    ["Memory", sum((it) => it.memory_used_bytes, size), `of ${show(memoryLimit, size)}`],
     [
       "Disk",
       sum((it) => it.disk_used_bytes, size),
