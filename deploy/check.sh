@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Validates every file in deploy/ with its own tool, and runs the tests in tests/deploy. It contacts
-# no cloud and no cluster. docs/deployment.md lists the tools; `.ci/run` installs them.
+# no cloud and no cluster. docs/internals/testing.md lists the tools; `.ci/run` installs them.
 #
 #   deploy/check.sh [lint|test]   run one half only
 #   deploy/check.sh --rewrite     render the manifests in deploy/kubernetes again
