@@ -287,6 +287,8 @@ planted_bugs! {
     EarlierKeyPassedOver => "node/earlier-key-passed-over",
     /// Two members of one server may have replicas of the same shard.
     SiblingsHoldOneShard => "core/siblings-hold-one-shard",
+    /// The read of a tracked key leaves its hash slot quiet.
+    QuietSlotNotOpened => "node/quiet-slot-not-opened",
 }
 
 static PLANTED: [AtomicBool; PlantedBug::ALL.len()] = [const { AtomicBool::new(false) }; _];

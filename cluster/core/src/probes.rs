@@ -331,6 +331,10 @@ probes! {
 
     /// A node reports a changed key to another.
     ChangeSent => "tracking/change-sent",
+    /// A node tells its peers to leave out the changes in some hash slots.
+    SlotsMadeQuiet => "tracking/slots-made-quiet",
+    /// A client reads a tracked key in such a slot.
+    QuietSlotOpened => "tracking/quiet-slot-opened",
     /// A node has missed a frame of a running peer.
     FrameMissed => "tracking/frame-missed",
     /// A node empties its clients' caches, because a peer does not answer.

@@ -77,6 +77,8 @@ pub enum ProtocolEvent<'a> {
     RebalancerActs(&'a PlacementMap),
     /// Whether the node now has a subscriber to the changes of keys.
     Subscribed(bool),
+    /// From now on, the node may miss the changes in these hash slots.
+    SlotsUncovered(&'a crate::pubsub::SlotSet),
     /// The node checks whether its peers still report changes, as it does five times a second.
     ChangesAwaited,
     /// The node tells its clients of changes in the keyspace with this number.

@@ -198,6 +198,7 @@ impl Rules {
             ProtocolEvent::CommitBegun { id, reads } => self.entries.reads.depend_on(id, reads),
             ProtocolEvent::PrimariesProposed(command) => self.in_sync.propose(command),
             ProtocolEvent::Subscribed(is_on) => self.invalidations.set_subscribed(node, is_on),
+            ProtocolEvent::SlotsUncovered(slots) => self.invalidations.set_uncovered(node, slots),
             ProtocolEvent::ChangesDelivered(keyspace, changes) => {
                 self.invalidations.delivered(node, keyspace, changes)
             }

@@ -152,6 +152,9 @@ pub const VERSION_MERGING_TTLS: u32 = 6;
 /// The cluster version from which a server can run several members; see `servers`.
 #[doc(hidden)]
 pub const VERSION_SERVERS: u32 = 6;
+/// The cluster version from which a node with tracking clients gets only the changes in the hash slots that it needs.
+#[doc(hidden)]
+pub const VERSION_QUIET_SLOTS: u32 = 6;
 /// The highest cluster version that this release supports.
 pub const VERSION_SUPPORTED: u32 = 6;
 

@@ -268,7 +268,7 @@ impl<S: Service> Running<S> {
         };
         if is_tracked {
             let reads = parts.iter().filter_map(Part::result).flat_map(|result| &result.reads);
-            shared.track_script_reads(&client, reads);
+            shared.track_script_reads(&client, keyspace, reads);
         }
         match time_us {
             Ok(time_us) => publish(&shared, &mut parts, ticket, &mut turn, time_us).await,

@@ -8,9 +8,11 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::rc::Rc;
 
 use bytes::Bytes;
+use evenkeel_node::api::slots::{SLOT_COUNT, slot};
+use evenkeel_node::pubsub::SlotSet;
 use evenkeel_runtime::memory::scaled;
 
-use crate::clients::subscriptions::Options;
+use crate::clients::subscriptions::{Mode, Options};
 use crate::clients::{Client, ClientId};
 
 /// Maximum size of the table, and what an entry takes beyond its key, in bytes.
@@ -29,10 +31,16 @@ pub(crate) struct Invalidation<'a> {
 #[derive(Default, evenkeel_derive::Tables)]
 pub(crate) struct Tracking {
     clients: BTreeMap<ClientId, Rc<Client>>,
+    /// Those with `BCAST`.
+    broadcast_clients: BTreeSet<ClientId>,
     prefixes: BTreeMap<ClientId, Vec<Bytes>>,
     /// The entries of a client that has stopped stay until they are invalidated.
     entries: BTreeSet<(u8, Bytes, ClientId)>,
     size: usize,
+    /// The number of entries in each hash slot. Empty until there is one.
+    slot_counts: Vec<u32>,
+    /// The keys whose hash slots were quiet when they were read; see `Broker::open_slot`.
+    uncovered: BTreeSet<(u8, Bytes)>,
     /// For each client with a running script, its keyspace and the keys that have changed since the start. `None` stands for
     /// all keys.
     scripts: BTreeMap<ClientId, (u8, Option<BTreeSet<u64>>)>,
@@ -42,10 +50,14 @@ impl Tracking {
     pub(crate) fn start(&mut self, client: &Rc<Client>, options: Options) {
         client.tracking.set(Some(options));
         self.clients.insert(client.id, Rc::clone(client));
+        if options.mode == Mode::Broadcast {
+            self.broadcast_clients.insert(client.id);
+        }
     }
 
     pub(crate) fn stop(&mut self, client: &Client) {
         client.tracking.set(None);
+        self.broadcast_clients.remove(&client.id);
         self.prefixes.remove(&client.id);
         self.scripts.remove(&client.id);
         if self.clients.remove(&client.id).is_some() && self.clients.is_empty() {
@@ -85,9 +97,42 @@ impl Tracking {
         {
             self.entries.remove(&old);
             self.size -= ENTRY_OVERHEAD + old.1.len();
+            self.slot_counts[usize::from(slot(&old.1))] -= 1;
             self.tell(old.2, Some(&old.1), &send);
         }
+
+        self.slot_counts.resize(SLOT_COUNT.into(), 0);
+        self.slot_counts[usize::from(slot(key))] += 1;
         self.entries.insert(entry);
+    }
+
+    /// Returns whether a client needs the changes of keys that it has not read.
+    pub(crate) fn has_broadcast_client(&self) -> bool {
+        !self.broadcast_clients.is_empty()
+    }
+
+    pub(crate) fn add_slots(&self, slots: &mut SlotSet) {
+        let counts = (0..).zip(&self.slot_counts);
+        counts.filter(|(_, count)| **count != 0).for_each(|(slot, _)| slots.insert(slot));
+    }
+
+    /// Records that a change of a tracked key may be missed.
+    pub(crate) fn mark_uncovered(&mut self, keyspace: u8, key: &[u8]) {
+        self.uncovered.insert((keyspace, Bytes::copy_from_slice(key)));
+    }
+
+    /// See `Listener::on_slots_opening`.
+    pub(crate) fn invalidate_uncovered(&mut self, is_done: bool, send: impl Fn(Invalidation<'_>)) {
+        // A running script may have read from those slots too.
+        self.scripts.values_mut().for_each(|(_, changed)| *changed = None);
+
+        for (keyspace, key) in std::mem::take(&mut self.uncovered) {
+            self.invalidate(keyspace, (Some(&key), 0), |_| false, &send);
+            let next = self.entries.range((keyspace, key.clone(), 0)..).next();
+            if !is_done && next.is_some_and(|entry| entry.0 == keyspace && entry.1 == key) {
+                self.uncovered.insert((keyspace, key));
+            }
+        }
     }
 
     /// A script's keys are known only afterwards, so all changes are recorded until then.
@@ -152,6 +197,7 @@ impl Tracking {
             };
             for (_, key, _) in self.entries.extract_if(first..=last, is_forgotten) {
                 self.size -= ENTRY_OVERHEAD + key.len();
+                self.slot_counts[usize::from(slot(&key))] -= 1;
             }
         }
         for (client, prefixes) in &self.prefixes {

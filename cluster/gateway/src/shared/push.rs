@@ -4,7 +4,8 @@
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
-use evenkeel_node::pubsub::{Broker, Listener, Loss};
+use evenkeel_node::api::slots::slot;
+use evenkeel_node::pubsub::{Broker, Listener, Loss, SlotSet};
 use evenkeel_wire::peer::pubsub::traffic::{HotKey, MonitoredCommand};
 use evenkeel_wire::peer::pubsub::{Change, Kind, Publication};
 use evenkeel_wire::reply::Reply;
@@ -32,6 +33,8 @@ pub(crate) struct PushState {
     pub(crate) tracking: RefCell<Tracking>,
     total: Total,
     has_subscribed_to_changes: Cell<bool>,
+    /// That subscription needs only the hash slots of the tracked keys.
+    is_limited_to_tracked_slots: Cell<bool>,
 }
 
 /// The figures of `INFO`.
@@ -87,6 +90,14 @@ impl<S: Service> Listener for Shared<S> {
                 "disconnected subscribers that may have missed messages of another node"
             );
         }
+    }
+
+    fn add_tracked_slots(&self, slots: &mut SlotSet) {
+        self.push.tracking.borrow().add_slots(slots);
+    }
+
+    fn on_slots_opening(&self, is_done: bool) {
+        self.push.tracking.borrow_mut().invalidate_uncovered(is_done, |it| self.invalidate(it));
     }
 
     fn on_monitoring(&self, is_monitored: bool) {
@@ -160,14 +171,25 @@ impl<S: Service> Shared<S> {
     /// Remembers that a client is about to read a key.
     pub(crate) fn track(&self, client: &Client, keyspace: u8, key: &[u8]) {
         self.push.tracking.borrow_mut().track(client.id, keyspace, key, |it| self.invalidate(it));
+        self.open_slot_of(keyspace, key);
+    }
+
+    fn open_slot_of(&self, keyspace: u8, key: &[u8]) {
+        if self.broker().is_some_and(|broker| !broker.open_slot(slot(key))) {
+            self.push.tracking.borrow_mut().mark_uncovered(keyspace, key);
+        }
     }
 
     /// See `Tracking::end_script`.
     pub(crate) fn track_script_reads<'k>(
         &self,
         client: &Client,
+        keyspace: u8,
         keys: impl Iterator<Item = &'k bytes::Bytes>,
     ) {
+        let keys = Vec::from_iter(keys);
+        keys.iter().for_each(|key| self.open_slot_of(keyspace, key));
+        let keys = keys.into_iter();
         self.push.tracking.borrow_mut().end_script(client.id, keys, |it| self.invalidate(it));
     }
 
@@ -190,11 +212,24 @@ impl<S: Service> Shared<S> {
 
     /// Subscribes to the changes of keys while a client tracks, or notifications are on.
     pub(crate) fn update_change_subscription(&self) {
-        let is_needed = self.push.tracking.borrow().client_count() != 0
-            || self.settings.borrow().notifications.is_enabled()
-            || self.redis_port_needs_changes();
+        let Some(broker) = self.broker() else { return };
+        let tracking = self.push.tracking.borrow();
+        let needs_all = self.settings.borrow().notifications.is_enabled()
+            || self.redis_port_needs_changes()
+            || tracking.has_broadcast_client();
+        let is_limited = !needs_all && tracking.client_count() != 0;
+        drop(tracking);
+
+        let was_limited = self.push.is_limited_to_tracked_slots.replace(is_limited);
+        if was_limited && !is_limited {
+            broker.limit_to_tracked_slots(false);
+        }
+        let is_needed = needs_all || is_limited;
         if self.push.has_subscribed_to_changes.replace(is_needed) != is_needed {
-            self.broker().inspect(|broker| broker.subscribe_to_changes(is_needed));
+            broker.subscribe_to_changes(is_needed);
+        }
+        if is_limited && !was_limited {
+            broker.limit_to_tracked_slots(true);
         }
     }
 

@@ -3,8 +3,8 @@
 use evenkeel_core::placement::catalog::{
     VERSION_BULK_WORK, VERSION_COMPACT, VERSION_FOLDS, VERSION_INHERITED_EVICTION,
     VERSION_LARGE_VALUES, VERSION_MERGING_TTLS, VERSION_NODE_INDEXES, VERSION_ONE_FAILURE,
-    VERSION_RUNS, VERSION_SAVE_TRAILER, VERSION_SETTINGS, VERSION_SLICED_READS,
-    VERSION_STRING_PAGES, VERSION_WARM_RESTARTS,
+    VERSION_QUIET_SLOTS, VERSION_RUNS, VERSION_SAVE_TRAILER, VERSION_SETTINGS,
+    VERSION_SLICED_READS, VERSION_STRING_PAGES, VERSION_WARM_RESTARTS,
 };
 
 /// A feature that needs a cluster version.
@@ -52,6 +52,8 @@ pub(crate) enum Feature {
     ResentBatches,
     /// Pipelined commands that would wait for each other share a transaction.
     Runs,
+    /// A node with tracking clients can do without the changes in some hash slots.
+    QuietSlots,
     /// The save file records how long the stop took.
     SaveTrailer,
     /// A request has the text of a script once, however often it calls the script.
@@ -96,6 +98,7 @@ impl Feature {
             Feature::LargeValues => VERSION_LARGE_VALUES,
             Feature::MergingExpiry | Feature::MergingIndexes => VERSION_MERGING_TTLS,
             Feature::NodeIndexes => VERSION_NODE_INDEXES,
+            Feature::QuietSlots => VERSION_QUIET_SLOTS,
             Feature::Runs => VERSION_RUNS,
             Feature::SaveTrailer => VERSION_SAVE_TRAILER,
             Feature::SlicedReads => VERSION_SLICED_READS,

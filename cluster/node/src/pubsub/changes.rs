@@ -8,13 +8,18 @@ use evenkeel_core::placement::catalog::{KeyspaceEntry, KeyspaceId, Mode};
 use evenkeel_core::placement::slots;
 use evenkeel_core::planted::PlantedBug;
 use evenkeel_core::probes::Probe;
-use evenkeel_wire::peer::pubsub::{Change, Position};
+use evenkeel_wire::peer::pubsub::{Change, Frame, Position};
 
 use super::Broker;
+use super::quiet_slots::has_slot;
 use crate::api::KEYSPACE_DEFAULT;
 use crate::context::{DEFAULT_ID, shard_of};
+use crate::diagnostics::buggify::batch_limit;
 use crate::evaluation::events::Event;
 use crate::placement::Route;
+
+/// With the longest keys, this many changes take 4 MiB.
+const FRAME_CHANGE_COUNT_MAX: usize = 1024;
 
 #[derive(evenkeel_derive::Tables)]
 pub(crate) struct ChangeFeed {
@@ -147,6 +152,36 @@ impl ChangeFeed {
         for (keyspace, generation) in former {
             if self.generations.borrow().get(&keyspace) != Some(&generation) {
                 self.broker.invalidate(keyspace);
+            }
+        }
+    }
+}
+
+impl Broker {
+    fn send_changes(&self, keyspace: u8, changes: &[Change], position: Option<Position>) {
+        let mut frame = Frame::default();
+        frame.position = position;
+        frame.keyspace = keyspace.into();
+
+        for chunk in changes.chunks(batch_limit(FRAME_CHANGE_COUNT_MAX, "change-frame")) {
+            for (to, stream) in &mut *self.streams.borrow_mut() {
+                if !stream.table().wants_changes() {
+                    continue;
+                }
+
+                // A table that has missed a version may name slots that are open again.
+                let quiet =
+                    if stream.is_table_known() { stream.table().quiet_slots() } else { &[] };
+                let is_quiet = |key: &[u8]| !quiet.is_empty() && has_slot(quiet, slots::slot(key));
+                let needed =
+                    chunk.iter().filter(|change| !change.key.as_deref().is_some_and(is_quiet));
+                frame.changes.clear();
+                frame.changes.extend(needed.cloned());
+
+                if !frame.changes.is_empty() {
+                    Probe::ChangeSent.reach();
+                    self.send(*to, stream, &mut frame);
+                }
             }
         }
     }

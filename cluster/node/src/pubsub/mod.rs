@@ -25,6 +25,9 @@ pub(crate) use self::blocked::Place;
 pub use self::blocked::Waiter;
 pub(crate) use self::changes::ChangeFeed;
 pub use self::order::Ticket;
+use self::quiet_slots::QuietSlots;
+#[doc(hidden)]
+pub use self::quiet_slots::SlotSet;
 use self::stream::{PING_INTERVAL_US, SILENCE_US_MAX, Stream};
 use self::table::{NAME_OVERHEAD, Table};
 #[doc(hidden)]
@@ -43,6 +46,7 @@ use crate::work_memory::NO_MEMORY;
 mod blocked;
 mod changes;
 mod order;
+mod quiet_slots;
 mod repeats;
 mod stream;
 mod table;
@@ -59,8 +63,6 @@ const FRAME_NAME_COUNT_MAX: usize = 1024;
 const PATTERN_COUNT_MAX: usize = 4096;
 /// Maximum bytes after the first `*` of all those patterns. Each may be compared with a whole channel.
 const PATTERN_SUFFIX_SIZE_MAX: usize = 8192;
-/// With the longest keys, this many changes take 4 MiB.
-const FRAME_CHANGE_COUNT_MAX: usize = 1024;
 
 /// Publishers wait while the send queue to a peer is this full.
 const CONGESTED_PERCENT: usize = 15;
@@ -82,6 +84,15 @@ pub trait Listener {
     /// Handles what another node has failed to deliver.
     #[doc(hidden)]
     fn on_loss(&self, _loss: Loss) {}
+
+    /// Adds the hash slots of the tracked keys.
+    #[doc(hidden)]
+    fn add_tracked_slots(&self, _slots: &mut SlotSet) {}
+
+    /// Invalidates the keys for which `Broker::open_slot` has returned `false`. Until `is_done`, their changes may
+    /// still be missed.
+    #[doc(hidden)]
+    fn on_slots_opening(&self, _is_done: bool) {}
 
     /// Learns whether any node has a client of `MONITOR`.
     #[doc(hidden)]
@@ -127,6 +138,7 @@ pub struct Broker {
     has_blocked_clients: Cell<bool>,
     blocked: blocked::Blocked,
     order: order::Order,
+    quiet_slots: QuietSlots,
     repeats: RefCell<repeats::Repeats>,
     traffic: traffic::Traffic,
 
@@ -160,6 +172,7 @@ impl Broker {
             has_blocked_clients: Cell::default(),
             blocked: Default::default(),
             order: Default::default(),
+            quiet_slots: QuietSlots::default(),
             repeats: RefCell::default(),
             traffic: Default::default(),
 
@@ -218,6 +231,7 @@ impl Broker {
         }
         self.add_subscribers(Kind::Changes, &[b""], if is_added { 1 } else { -1 });
         ProtocolEvent::Subscribed(self.table.borrow().wants_changes()).emit();
+        self.open_all_if_needed();
         self.update_demand();
     }
 
@@ -360,6 +374,7 @@ impl Broker {
         if frame.ack.is_some() {
             self.acked.notify_waiters();
             self.end_sent_tickets();
+            self.confirm_open_slots();
         } else if let Some(query) = &frame.order_query {
             self.on_order_query(from, query);
         } else if let Some(id) = frame.order_reply {
@@ -378,6 +393,7 @@ impl Broker {
         } else if let Some(publication) = &frame.publication {
             self.tell(|listener| listener.on_publication(publication));
         } else if let Ok(keyspace) = frame.keyspace.try_into() {
+            self.count_unused_changes(&frame.changes);
             self.deliver_changes(
                 keyspace,
                 &frame.changes,
@@ -388,6 +404,7 @@ impl Broker {
 
     pub(crate) fn tick(&self) {
         self.follow_map();
+        self.tick_quiet_slots();
         let now_us = now().0;
         if now_us < self.next_ping_us.get() {
             return;
@@ -440,20 +457,6 @@ impl Broker {
 
     fn is_new(&self, from: ReplicaId, position: Option<Position>) -> bool {
         position.is_none_or(|it| self.repeats.borrow_mut().is_new(from, it, now().0))
-    }
-
-    fn send_changes(&self, keyspace: u8, changes: &[Change], position: Option<Position>) {
-        let mut frame = Frame::default();
-        frame.position = position;
-        for chunk in changes.chunks(batch_limit(FRAME_CHANGE_COUNT_MAX, "change-frame")) {
-            (frame.keyspace, frame.changes) = (keyspace.into(), chunk.to_vec());
-            for (to, stream) in &mut *self.streams.borrow_mut() {
-                if stream.table().wants_changes() {
-                    Probe::ChangeSent.reach();
-                    self.send(*to, stream, &mut frame);
-                }
-            }
-        }
     }
 
     fn add_subscribers(&self, kind: Kind, names: &[&[u8]], amount: i64) {

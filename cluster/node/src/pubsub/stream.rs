@@ -236,6 +236,7 @@ impl Stream {
 
     fn update_table(&mut self, frame: &Frame) {
         let wanted_changes = self.table.wants_changes();
+        let had_quiet_slots = !self.table.quiet_slots().is_empty();
         let base = frame
             .table_version
             .saturating_sub((!frame.subscriptions.is_empty() && !frame.is_table_part).into());
@@ -250,7 +251,8 @@ impl Stream {
         (self.table_version, self.is_table_partial) =
             (Some(frame.table_version), frame.is_table_partial);
         frame.subscriptions.iter().for_each(|it| self.table.set(it));
-        if !wanted_changes && self.table.wants_changes() {
+        let has_opened_all = had_quiet_slots && self.table.quiet_slots().is_empty();
+        if self.table.wants_changes() && (!wanted_changes || has_opened_all) {
             self.sent_sequence += 1; // The gap stands for the changes that were not sent.
         }
     }

@@ -35,6 +35,11 @@ impl Table {
         self.count(Kind::Changes, b"") != 0
     }
 
+    /// Returns the encoded set of the hash slots whose changes the node does not need.
+    pub(super) fn quiet_slots(&self) -> &[u8] {
+        self.entries(Kind::QuietSlots).next().map_or(&[], |(name, _)| name)
+    }
+
     pub(super) fn wants_commands(&self) -> bool {
         self.count(Kind::Commands, b"") != 0
     }
@@ -53,6 +58,9 @@ impl Table {
     pub(super) fn set(&mut self, new: &Subscription) {
         let (names, size) =
             (self.counts.entry(new.kind()).or_default(), NAME_OVERHEAD + new.name.len());
+        if new.kind() == Kind::QuietSlots {
+            self.size -= names.pop_first().map_or(0, |(name, _)| NAME_OVERHEAD + name.len());
+        }
         self.size -= names.remove(&new.name).map_or(0, |_| size);
         if new.count != 0 {
             // The copy does not keep a frame in memory.

@@ -155,6 +155,9 @@ pub enum Kind {
     Elements = 4,
     /// The commands of all clients, for `MONITOR`. The name is empty. Needs cluster version 5.
     Commands = 5,
+    /// The hash slots whose changes the sender does not need. The name has a bit for each slot, and replaces the
+    /// previous one. Needs cluster version 6.
+    QuietSlots = 6,
 }
 
 /// The subscribers of one name on the sender.

@@ -1,8 +1,10 @@
 //! The rule that a node with tracking clients learns of every write to a consensus keyspace. It covers
-//! the writes of all workloads, whether or not a client has the key in its cache.
+//! the writes of all workloads, whether or not a client has the key in its cache, unless the node has made its hash slot quiet.
 
 use std::collections::BTreeMap;
 
+use evenkeel_core::placement::slots::slot;
+use evenkeel_node::pubsub::SlotSet;
 use evenkeel_runtime::simulated;
 use evenkeel_wire::peer::pubsub::Change;
 
@@ -21,6 +23,7 @@ pub(super) struct Invalidations(BTreeMap<NodeIndex, Subscriber>);
 struct Subscriber {
     process_run: u64,
     check_count: u64,
+    uncovered: SlotSet,
     /// By keyspace number and key: the writes that are not delivered. Each needs a delivery of its own,
     /// or the next write to a busy key would hide the loss.
     awaited: BTreeMap<u8, BTreeMap<Vec<u8>, Vec<Written>>>,
@@ -38,8 +41,17 @@ impl Invalidations {
         self.0.extend(is_subscribed.then(|| (node, old.unwrap_or_else(new))));
     }
 
+    pub(super) fn set_uncovered(&mut self, node: NodeIndex, slots: &SlotSet) {
+        let Some(subscriber) = self.0.get_mut(&node) else { return };
+        subscriber.uncovered = slots.clone();
+        for keys in subscriber.awaited.values_mut() {
+            keys.retain(|key, _| !slots.contains(slot(key)));
+        }
+    }
+
     pub(super) fn written(&mut self, keyspace: u8, key: &[u8]) {
-        for Subscriber { awaited, check_count, .. } in self.0.values_mut() {
+        let covering = self.0.values_mut().filter(|it| !it.uncovered.contains(slot(key)));
+        for Subscriber { awaited, check_count, .. } in covering {
             let since = Written { check_count: *check_count, at_ns: simulated::now_ns() };
             awaited.entry(keyspace).or_default().entry(key.to_vec()).or_default().push(since);
         }
