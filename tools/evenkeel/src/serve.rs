@@ -341,6 +341,7 @@ impl Running {
             info!("transferring leadership");
             self.node.drain(DRAIN_MAX).await;
         }
+        member.close_redis_port();
         self.gateway.stop().await;
         member.end_serving().await;
         let is_closed = self.node.stop().await;

@@ -64,7 +64,8 @@ impl ClusterChecks {
         let reachable = self.count_reachable_servers();
         let count = map.servers().count();
         if reachable <= count / 2 && !self.reaches_most_voters() {
-            return Err(format!("no quorum: the node reaches {reachable} of {count} members"));
+            let unit = voter_unit(&map);
+            return Err(format!("no quorum: the node reaches {reachable} of {count} {unit}"));
         }
         Ok(())
     }
@@ -104,10 +105,11 @@ impl ClusterChecks {
         let reachable = self.count_reachable_servers();
         if reachable <= count / 2 && !self.reaches_most_voters() {
             let message = format!(
-                "no quorum: `{}` reaches {reachable} of {count} members, including itself, and a \
+                "no quorum: `{}` reaches {reachable} of {count} {}, including itself, and a \
                  majority is {}; restore the connection to {}, or start them on their own data \
                  directories",
                 self.context.config().name,
+                voter_unit(&map),
                 count / 2 + 1,
                 list_names(&down),
             );
@@ -210,6 +212,11 @@ impl ClusterChecks {
         let message = format!("no leader for {}: {cause}", described.join(" and "));
         Some(Finding::new(ConditionKind::NoLeader, message))
     }
+}
+
+/// Returns the word for what a quorum counts.
+fn voter_unit(map: &PlacementMap) -> &'static str {
+    if map.servers().count() == map.nodes().len() { "members" } else { "servers" }
 }
 
 /// Says what to do about a member that no node reaches.

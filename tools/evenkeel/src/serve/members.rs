@@ -12,7 +12,7 @@
 use std::io;
 use std::net::SocketAddr;
 use std::rc::Rc;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use evenkeel_engine::disk::holds_log;
@@ -49,8 +49,8 @@ pub(super) struct Server {
     numbers: Vec<u8>,
     state: watch::Sender<State>,
     directory: Directory,
-    /// It is opened for the first member that is ready for clients.
-    redis_port: OnceLock<io::Result<SharedPort>>,
+    /// It is opened for the first member that is ready for clients, and closed when the server stops.
+    redis_port: Mutex<Option<SharedPort>>,
     memory: MemoryShares,
     disk: DiskShares,
     reports: Reports,
@@ -93,7 +93,7 @@ impl Member {
             config: config.clone(),
             state: watch::Sender::new(State { loading, ..State::default() }),
             directory: Directory::default(),
-            redis_port: OnceLock::new(),
+            redis_port: Mutex::default(),
             memory: MemoryShares::default(),
             disk: DiskShares::new(config, &numbers),
             reports: Reports::default(),
@@ -135,10 +135,18 @@ impl Member {
 
     /// Returns this member's listener on the shared Redis port.
     pub(super) fn listen_redis(&self, address: SocketAddr) -> io::Result<TcpListener> {
-        let open = || SharedPort::bind(address, KERNEL_UNSENT_SIZE_MAX);
-        match self.server.redis_port.get_or_init(open) {
-            Ok(port) => Ok(port.listen()),
-            Err(error) => Err(io::Error::new(error.kind(), error.to_string())),
+        let mut port = lock(&self.server.redis_port);
+        let port = match &mut *port {
+            Some(port) => port,
+            closed => closed.insert(SharedPort::bind(address, KERNEL_UNSENT_SIZE_MAX)?),
+        };
+        Ok(port.listen())
+    }
+
+    /// If the whole server stops, makes the Redis port refuse connections, so that clients try another server.
+    pub(super) fn close_redis_port(&self) {
+        if self.server.state.borrow().stop.is_some() {
+            lock(&self.server.redis_port).take();
         }
     }
 

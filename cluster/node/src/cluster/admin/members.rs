@@ -55,6 +55,11 @@ impl Admin {
             }
         }
         for name in &surplus {
+            // `remove_node` does not wait for a member that seems to be down, as one does just after a restart.
+            if let count @ 1.. = self.held_cache_shard_count(name) {
+                return Err(ErrorKind::FailedPrecondition
+                    .error(format_args!("`{name}` is still handing over {count} cache shards")));
+            }
             self.remove_node(name).await?;
         }
         Ok(())

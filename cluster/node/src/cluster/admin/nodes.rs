@@ -202,11 +202,7 @@ impl Admin {
         let Ok(node) = self.placement.replica_named(name) else { return Ok(()) };
         let members = Vec::from_iter(self.placement.map().members_of(name).map(|it| it.replica));
         let has_member = |nodes: &Configuration| members.iter().any(|it| nodes.contains(*it));
-        let held_count = || {
-            let map = self.placement.map();
-            let holds = |it: &&Primary| members.contains(&it.node) || has_member(&it.in_sync);
-            map.catalog().shards().flat_map(|(.., shard)| &shard.primary).filter(holds).count()
-        };
+        let held_count = || self.held_cache_shard_count(name);
         let is_assigned =
             || self.placement.map().catalog().shards().any(|(.., it)| has_member(&it.replicas));
         let is_running = || self.context.is_self(node) || self.peers.is_responsive(node);
@@ -230,6 +226,18 @@ impl Admin {
             runtime::sleep(VOTER_POLL_INTERVAL).await;
         }
         Ok(())
+    }
+
+    /// Returns the number of primary-replica shards of which a server or a member is the primary or an in-sync replica.
+    pub(super) fn held_cache_shard_count(&self, name: &str) -> usize {
+        let map = self.placement.map();
+        let members = Vec::from_iter(map.members_of(name).map(|member| member.replica));
+        let is_held = |primary: &&Primary| {
+            members
+                .iter()
+                .any(|member| *member == primary.node || primary.in_sync.contains(*member))
+        };
+        map.catalog().shards().flat_map(|(.., shard)| &shard.primary).filter(is_held).count()
     }
 
     /// Checks that a majority of the placement group's remaining voters is reachable.

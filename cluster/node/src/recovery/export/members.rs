@@ -38,7 +38,10 @@ impl Export {
 
         // A member from which the shard has moved lacks the entries that followed the move.
         let group = Shards::by_hash(keyspace, 0).groups().start + shard;
-        let last_index = |member: &Export| member.groups.get(&group).map(|it| it.last_index());
+        let last_index = |member: &Export| {
+            let rebuilt = member.rebuilt.get(&group).map(|writes| writes.log_index());
+            member.groups.get(&group).map(|group| group.last_index().0).max(rebuilt)
+        };
         let own_index = last_index(self);
         let newer = self.further.iter_mut().filter(|member| own_index < last_index(member));
         let Some(holder) = newer.max_by_key(|member| last_index(member)) else {

@@ -30,9 +30,15 @@ impl LogRepair {
             );
         }
         if count != 0 || !lost.is_empty() {
-            if self.placement.map().nodes().len() == 1 {
-                let map = self.placement.map();
+            let map = self.placement.map().clone();
+            if map.nodes().len() == 1 {
                 map.catalog().client_keyspaces().for_each(|entry| self.restore_bounds(entry));
+            } else if map.catalog().client_keyspaces().any(|entry| entry.ranges().next().is_some())
+            {
+                tracing::error!(
+                    "steps of a split may be lost, and with them the bounds of key ranges; save \
+                     the keys with `evenkeel export`"
+                );
             }
             self.checkpoint_past_damage(lost).await;
         }

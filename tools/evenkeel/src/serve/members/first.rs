@@ -53,9 +53,9 @@ pub(in crate::serve) async fn adjust_members(member: &Member, node: &Rc<Node>) -
     }
 }
 
-/// Creates the keyspaces, waits for the members that have yet to join, and gives them their shards unless the
-/// rebalancer will. `is_new` says that the cluster has just been created: nothing has to be copied then, so the shards
-/// move at once.
+/// Creates the keyspaces, waits for the members that have yet to join, and with `cluster.auto_join` gives them their
+/// shards unless the rebalancer will. `is_new` says that the cluster has just been created: nothing has to be
+/// copied then, so the shards move at once.
 pub(in crate::serve) async fn spread_shards(
     member: &Member,
     node: &Rc<Node>,
@@ -66,7 +66,7 @@ pub(in crate::serve) async fn spread_shards(
     let have_joined = || further.clone().all(|number| node.joined_members().contains(&number));
     let were_complete = have_joined();
     create_keyspaces.await;
-    if were_complete {
+    if were_complete || !(is_new || member.server_config().cluster.auto_join) {
         return;
     }
 

@@ -5,7 +5,7 @@
 use std::path::Path;
 use std::{fs, io, thread};
 
-use evenkeel_engine::disk::holds_log;
+use evenkeel_engine::disk::{DirectoryState, directory_state, holds_log};
 use evenkeel_runtime::{Either, MEMBER_THREAD_PREFIX, block_on, either, process};
 use tokio::sync::mpsc;
 use tracing::info;
@@ -23,8 +23,11 @@ const STACK_SIZE: usize = 8 << 20;
 /// The threads of the further members.
 pub(in crate::serve) struct Threads {
     first: Member,
+    /// Each further member sends one.
     results: mpsc::UnboundedReceiver<Result<Ended, Failure>>,
 }
+
+type Results = mpsc::UnboundedSender<Result<Ended, Failure>>;
 
 impl Threads {
     pub(in crate::serve) fn start(first: &Member, sources: &Sources, logger: Logger) -> Threads {
@@ -33,7 +36,7 @@ impl Threads {
             let member = Member { number, ..first.clone() };
             let sources = sources.clone();
             let result = sender.clone();
-            let work = move || member.end(run(&member, &sources, logger), &result);
+            let work = move || member.end(run(&member, &sources, logger, &result), &result);
 
             let builder = thread::Builder::new().name(format!("{MEMBER_THREAD_PREFIX}{number}"));
             if let Err(error) = builder.stack_size(STACK_SIZE).spawn(work) {
@@ -52,7 +55,10 @@ impl Threads {
         self.first.leave();
         self.first.request_stop(Stop::TransferLeadership);
 
-        while !matches!(result, Ok(Ended::Interrupted)) {
+        for _ in 1..self.first.server.numbers.len() {
+            if matches!(result, Ok(Ended::Interrupted)) {
+                break;
+            }
             result = match either(process::terminated(), self.results.recv()).await {
                 Either::Left(()) => return result.map(|_| Ended::Interrupted),
                 Either::Right(None) => break,
@@ -64,11 +70,7 @@ impl Threads {
 }
 
 impl Member {
-    fn end(
-        &self,
-        result: Result<Ended, Failure>,
-        results: &mpsc::UnboundedSender<Result<Ended, Failure>>,
-    ) {
+    fn end(&self, result: Result<Ended, Failure>, results: &Results) {
         self.leave();
         self.release_shares();
         self.server.state.send_modify(|state| state.has_failed |= result.is_err());
@@ -82,7 +84,12 @@ impl Member {
 }
 
 /// Runs a further member until its server stops, or no longer needs it.
-fn run(member: &Member, sources: &Sources, logger: Logger) -> Result<Ended, Failure> {
+fn run(
+    member: &Member,
+    sources: &Sources,
+    logger: Logger,
+    results: &Results,
+) -> Result<Ended, Failure> {
     let config = member.server_config().of_member(member.number);
     let config = config.map_err(|error| Failure::new(Exit::Usage, error.to_string()))?;
     let dir = &config.node.dir;
@@ -90,11 +97,12 @@ fn run(member: &Member, sources: &Sources, logger: Logger) -> Result<Ended, Fail
     delete_if_present(&dir.with_extension(REMOVED))?;
 
     while is_wanted || holds_log(dir) {
-        let ended =
-            block_on(run_once(member, &config, sources, logger)).map_err(|mut failure| {
+        let ended = block_on(run_once(member, &config, sources, logger, results)).map_err(
+            |mut failure| {
                 failure.message = format!("`{}`: {}", config.node.name, failure.message);
                 failure
-            })?;
+            },
+        )?;
         if ended != Ended::Retired {
             return Ok(ended);
         }
@@ -104,6 +112,12 @@ fn run(member: &Member, sources: &Sources, logger: Logger) -> Result<Ended, Fail
         delete(dir)?;
         info!(dir = %dir.display(), "deleted the directory of a member that has left the cluster");
     }
+
+    if !matches!(directory_state(dir, &[]), Ok(DirectoryState::Empty | DirectoryState::Foreign)) {
+        let message = format!("the log in `{}` has no readable superblock", dir.display());
+        let hint = "Restore it, or move the directory away to remove the member without its data.";
+        return Err(Failure::new(Exit::Internal, message).hint(hint));
+    }
     delete(dir).map(|()| Ended::Closed)
 }
 
@@ -112,6 +126,7 @@ async fn run_once(
     config: &Config,
     sources: &Sources,
     logger: Logger,
+    results: &Results,
 ) -> Result<Ended, Failure> {
     let hangups = process::Hangups::listen();
     if !holds_log(&config.node.dir) {
@@ -122,7 +137,13 @@ async fn run_once(
     }
 
     let reloader = Reloader::new(sources.clone(), logger, hangups, member);
-    serve(config, member, reloader, false).await
+    let ended = serve(config, member, reloader, false).await?;
+    if ended == Ended::DiskIsSilent {
+        // Returning would block on the disk, so the thread stays here until the process exits.
+        member.end(Ok(ended), results);
+        std::future::pending::<()>().await;
+    }
+    Ok(ended)
 }
 
 /// The extension of a directory that is being deleted.
