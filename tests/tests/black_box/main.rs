@@ -53,6 +53,7 @@ mod leases;
 mod lifecycle;
 mod logging;
 mod many_keys;
+mod members;
 mod membership;
 mod memory;
 mod memory_limit;

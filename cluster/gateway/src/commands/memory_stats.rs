@@ -2,6 +2,7 @@
 
 use std::rc::Rc;
 
+use evenkeel_node::api::servers::split_name;
 use evenkeel_wire::reply::Reply;
 use evenkeel_wire::table::Spec;
 
@@ -26,11 +27,17 @@ async fn reply<S: Service>(shared: Rc<Shared<S>>) -> Reply {
     let sum = |field: fn(&NodeStats) -> u64| {
         integer(nodes.iter().map(field).fold(0, u64::saturating_add))
     };
+
+    // The members of a server report the same pool, but each has its own budgets.
+    let has_pool = shared.service.keyspaces().iter().any(|keyspace| keyspace.pool_bytes.is_some());
+    let limits = nodes.iter().filter(|node| !has_pool || split_name(&node.name).1 == 0);
+    let max_bytes = limits.map(|node| node.memory_max_bytes).fold(0, u64::saturating_add);
+
     let mut fields = shared.with_info_data(own_fields);
     fields.extend([
         ("cluster.nodes", integer(nodes.len() as u64)),
         ("cluster.dataset.bytes", sum(|node| node.memory_used_bytes)),
-        ("cluster.maxmemory", sum(|node| node.memory_max_bytes)),
+        ("cluster.maxmemory", integer(max_bytes)),
         ("cluster.keys.count", sum(|node| node.keys)),
     ]);
     Reply::Map(fields.into_iter().map(|(name, value)| (Reply::text(name), value)).collect())

@@ -5,6 +5,8 @@ use std::fmt::Write;
 
 /// Metrics with these prefixes describe the whole process, so only those of the first member are kept.
 const PROCESS_PREFIXES: [&str; 3] = ["process_", "evenkeel_thread_", "evenkeel_logging_"];
+/// These have a label `member` of their own, for the node that they describe. Only the first member's are kept.
+const ABOUT_PEERS: [&str; 2] = ["evenkeel_member_up", "evenkeel_member_liveness"];
 
 /// Returns the samples of the first member and of the numbered further ones. Those of one metric stay together, as the
 /// format requires.
@@ -17,14 +19,19 @@ pub(crate) fn merge(first: &str, further: &[(u8, String)]) -> String {
             text.split_at_checked("# HELP ".len()).unwrap_or_default().1.split("\n# HELP ")
         {
             let name = family.split(' ').next().unwrap_or_default();
-            if number != 0 && PROCESS_PREFIXES.iter().any(|prefix| name.starts_with(prefix)) {
+            let is_about_peers = ABOUT_PEERS.contains(&name);
+            let is_about_process = PROCESS_PREFIXES.iter().any(|prefix| name.starts_with(prefix));
+            if number != 0 && (is_about_peers || is_about_process) {
                 continue;
             }
 
             let mut lines = family.lines();
             let Some((help, kind)) = lines.next().zip(lines.next()) else { continue };
             let merged = families.entry(name).or_insert_with(|| format!("# HELP {help}\n{kind}\n"));
-            lines.for_each(|sample| add_sample(merged, sample, number));
+            match is_about_peers {
+                true => merged.extend(lines.flat_map(|sample| [sample, "\n"])),
+                false => lines.for_each(|sample| add_sample(merged, sample, number)),
+            }
         }
     }
     families.into_values().collect()

@@ -21,7 +21,7 @@ use crate::shared::Shared;
 #[serde(default)]
 pub(crate) struct NodeStats {
     /// The node's name.
-    name: String,
+    pub(crate) name: String,
     /// The time since the node reported these figures. It exceeds a second or two only if the node
     /// is unreachable.
     age_ms: u64,

@@ -9,6 +9,7 @@ use std::process::Command;
 use super::{RELEASES, data_set, expect_exit, old_binary};
 use crate::binary::{Process, TempDir, command_of, evenkeel, signal};
 use crate::cluster::{LONG_REQUEST_TIMEOUT, free_ports, wait_until};
+use crate::members;
 use crate::programs::output_of;
 use crate::resp::{Reply, Resp, check, words};
 use crate::serve::wait_until_serving;
@@ -77,6 +78,61 @@ fn the_data_directory_and_the_backups_of_each_release_open_whole() {
         wait_until("the database exists", || client.ask("GET new") == Reply::Null);
         check_keys(&node, version);
     }
+}
+
+#[test]
+#[ignore = "ci"]
+fn the_data_of_the_latest_release_goes_from_one_member_to_four_and_back() {
+    let version = RELEASES.len();
+    let temp = TempDir::new();
+    output_of(Command::new("tar").args(["-xzf", &archive(version), "-C"]).arg(&temp.path));
+    let port = free_ports(4);
+    let start = |temp, count: usize| {
+        let settings = [
+            format!("node.members={count}"),
+            format!("listen.resp=127.0.0.1:{port}"),
+            format!("listen.peer=127.0.0.1:{}", port + 10_000),
+            "storage.disk_bytes_max=1GiB".to_owned(),
+        ];
+        let node = Standalone::start_in(temp, &settings.each_ref().map(String::as_str));
+        Standalone { resp_port: port, ..node }
+    };
+    let check_all = |node: &Standalone| {
+        check_keys(node, version);
+        members::check_keys(&mut node.connect(), "shared");
+    };
+    let stop = |mut node: Standalone| {
+        signal(node.process.id(), "TERM");
+        assert!(node.process.wait().unwrap().success(), "{}", node.log());
+        node.temp
+    };
+
+    let node = start(temp, 4);
+    let administer =
+        |words| cli(evenkeel(), &node.temp.path, &format!("{words} --address 127.0.0.1:{port}"));
+    members::write_keys(&mut node.connect(), "shared");
+    administer("cluster upgrade");
+    wait_until("the members have joined", || node.log().matches("member has started").count() == 3);
+    administer("cluster balance");
+    members::wait_for_members(port, 4);
+    check_all(&node);
+
+    let temp = stop(node);
+    cli(evenkeel(), &temp.path, "export data --to export");
+    let target = Standalone::start(&[]);
+    cli(
+        evenkeel(),
+        &temp.path,
+        &format!("snapshot restore export --address 127.0.0.1:{}", target.resp_port),
+    );
+    check_keys(&target, version);
+
+    let node = start(temp, 1);
+    members::wait_for_members(port, 1);
+    wait_until("the directories are gone", || {
+        fs::read_dir(node.path("data/members")).unwrap().next().is_none()
+    });
+    check_all(&node);
 }
 
 #[test]

@@ -120,7 +120,7 @@ cluster:
   request_timeout_ms: 1800
   # A silent leader is replaced after one to two times this time, 250 to 5000. The detection of failed
   # primaries and members is lengthened by the same factor. Use 1000 for nodes in several regions,
-  # with a `request_timeout_ms` of four times that; see docs/operations/regions.md.
+  # with a `request_timeout_ms` of four times that; see docs/operations/multi-master.md.
   failure_timeout_ms: 250
   # Maximum staleness of reads that a follower serves to clients that sent READONLY. With 0, these
   # reads are linearizable and each one waits for a round trip to the leader.

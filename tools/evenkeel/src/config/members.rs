@@ -108,7 +108,7 @@ impl Config {
         })?;
         ensure(self.listen.io_threads == 0, || {
             "`node.members` and `listen.io_threads` exclude each other, because each member serves its \
-             own sockets: see docs/scaling.md"
+             own sockets: see docs/operations/members.md"
                 .to_owned()
         })?;
         self.check_shared_limits()?;
