@@ -101,7 +101,9 @@ fn value(number: u64, size: usize, repeats: bool) -> Vec<u8> {
     let mut value = Vec::with_capacity(size + 128);
     while value.len() < size {
         if repeats {
-            let (id, price, count) = (next() % 100_000_000, next() % 10_000, next() % 10);
+            let id = next() % 100_000_000;
+            let price = next() % 10_000;
+            let count = next() % 10;
             let item = format!(
                 "{{\"order\":{id},\"customer\":\"{:08x}\",\"price\":{price},\"count\":{count},\
                  \"currency\":\"EUR\",\"state\":\"delivered\"}},",
@@ -140,7 +142,9 @@ fn sample(
         let mut batch = BatchBuilder::with_capacity(&[0; 24], value.len() + 64);
         batch.put(&put.to_le_bytes(), value, 0);
         let payload = batch.finish();
-        let (kind, stamp, position) = (RecordKind::Entry, [1, 1], put + 1);
+        let kind = RecordKind::Entry;
+        let stamp = [1, 1];
+        let position = put + 1;
         let record = Record { kind, stream: 1, position, stamp, commit: put, payload: &payload };
         engine.append(&record).map_err(broken)?;
         if put % GROUP_SIZE == 0 {

@@ -71,7 +71,8 @@ pub(crate) fn run(arguments: &CompareArguments) -> Result<(), BenchError> {
     totals.iter().for_each(|(name, total)| say(&total.line(name)));
     say("\nCPU µs/op by thread");
     for (name, total) in &totals {
-        let (all, main) = (total.cpu_us_per_operation(), total.main_cpu_us_per_operation());
+        let all = total.cpu_us_per_operation();
+        let main = total.main_cpu_us_per_operation();
         say(&format!("  main {main:>7.2}, others {:>7.2}: {name}", (all - main).max(0.0)));
     }
     for row in &rows[1..] {
@@ -104,7 +105,8 @@ fn compare(base: &Row, other: &Row) {
         let mut ratios: Vec<f64> =
             reports.map(|(base, other)| metric(other) / metric(base)).collect();
         ratios.sort_by(f64::total_cmp);
-        let (min, max) = (ratios[0], ratios[ratios.len() - 1]);
+        let min = ratios[0];
+        let max = ratios[ratios.len() - 1];
         let median = ratios[ratios.len() / 2];
         say(&format!("  {name:<12} {min:>7.2} {median:>7.2} {max:>7.2}"));
     }

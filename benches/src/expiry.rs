@@ -141,7 +141,8 @@ struct Server {
 
 impl Server {
     fn open(target: &Target) -> Result<Server, BenchError> {
-        let (name, keyspace) = (target.kind.name(), target.place.keyspace);
+        let name = target.kind.name();
+        let keyspace = target.place.keyspace;
         let failed = |error| BenchError::server(format!("`{name}` cannot be reached"), error);
         let address = target.place.addresses.first();
         let address =

@@ -95,7 +95,8 @@ pub(crate) fn run(arguments: &FailoverArguments) -> Result<(), BenchError> {
         let clients: Vec<_> = (0..usize::from(arguments.clients))
             .map(|index| {
                 let client = Client::new(index, addresses, arguments);
-                let (stop, acknowledged) = (&stop, &acknowledged);
+                let stop = &stop;
+                let acknowledged = &acknowledged;
                 scope.spawn(move || client.run(stop, acknowledged))
             })
             .collect();

@@ -68,7 +68,8 @@ pub(crate) fn drive(
             tally: RefCell::new(Tally::new()),
         });
         let start = |channel: &Channel| {
-            let (load, channel) = (Rc::clone(&load), channel.clone());
+            let load = Rc::clone(&load);
+            let channel = channel.clone();
             tokio::task::spawn_local(async move { load.run_client(&channel).await })
         };
         let clients: Vec<_> = channels.iter().cycle().take(share.connections).map(start).collect();
@@ -82,7 +83,8 @@ pub(crate) fn drive(
 /// Opens the connections for `clients` clients, with at least one to each server.
 async fn connect(place: &Place, clients: usize) -> Result<(Vec<Channel>, Service), BenchError> {
     let count = clients.div_ceil(CLIENTS_PER_CONNECTION).max(place.addresses.len());
-    let (mut channels, mut service) = (Vec::new(), Service::Etcd);
+    let mut channels = Vec::new();
+    let mut service = Service::Etcd;
     for &address in place.addresses.iter().cycle().take(count) {
         let open = async {
             let channel = Channel::open(address, &place.security).await?;
@@ -111,7 +113,8 @@ impl<S: Source> Load<S> {
                 let next = self.source.borrow_mut().next(0).filter(|_| since_ns < end_ns);
                 let Some(operation) = next else { return Ok(()) };
                 let outcome = self.ask(channel, operation).await;
-                let (now, mut tally) = (clock::now_ns(), self.tally.borrow_mut());
+                let now = clock::now_ns();
+                let mut tally = self.tally.borrow_mut();
                 if (begin_ns..end_ns).contains(&now) {
                     let known = *outcome.as_ref().unwrap_or(&Outcome::Refused);
                     tally.landed(&operation, known, now - since_ns, now);

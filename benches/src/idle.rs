@@ -45,9 +45,11 @@ pub(crate) fn run(arguments: &IdleArguments) -> Result<(), BenchError> {
 /// Returns each process's CPU usage over the next second, in percent.
 fn watch(processes: &[u32]) -> Result<Vec<f64>, BenchError> {
     let used_ns = || processes.iter().map(|&process| cpu::Threads::of(&[process])).collect();
-    let (before, begun_ns): (Result<Vec<_>, _>, _) = (used_ns(), clock::now_ns());
+    let before: Result<Vec<_>, _> = used_ns();
+    let begun_ns = clock::now_ns();
     clock::pause(Duration::from_secs(1));
-    let (after, passed_ns) = (used_ns()?, (clock::now_ns() - begun_ns) as f64);
+    let after = used_ns()?;
+    let passed_ns = (clock::now_ns() - begun_ns) as f64;
     let percent = |(before, after): (cpu::Threads, cpu::Threads)| {
         100.0 * after.ns_since(&before) as f64 / passed_ns
     };

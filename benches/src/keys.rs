@@ -75,7 +75,8 @@ pub(crate) fn run(arguments: &KeysArguments) -> Result<(), BenchError> {
         let ratio = |metric: fn(&Report) -> f64| {
             median(reports.iter().map(|[tight, ample]| metric(tight) / metric(ample)))
         };
-        let (rate, cpu) = (ratio(Report::rate), ratio(Report::cpu_us_per_operation));
+        let rate = ratio(Report::rate);
+        let cpu = ratio(Report::cpu_us_per_operation);
         say(&format!("{name}, first ÷ second: {rate:.2} of the rate at {cpu:.2} of the CPU"));
     }
     Ok(())
@@ -84,7 +85,8 @@ pub(crate) fn run(arguments: &KeysArguments) -> Result<(), BenchError> {
 fn fill(target: &Target, workload: &WorkloadArguments, mib: u64) -> Result<(), BenchError> {
     let start_ns = clock::now_ns();
     load::fill(&target.place, workload)?;
-    let (seconds, keys) = ((clock::now_ns() - start_ns) as f64 / 1e9, workload.keys);
+    let seconds = (clock::now_ns() - start_ns) as f64 / 1e9;
+    let keys = workload.keys;
     let info = Info::of(target)?;
     say(&format!(
         "{mib} MiB: {keys} keys in {seconds:.0} s, {} spilled; index {:.2} bytes per key; peak RSS \
@@ -107,7 +109,8 @@ fn measure(
     let after = Info::of(target)?;
     let delta = |name| Ok::<_, BenchError>(after.get(name)? - before.get(name)?);
     let reads = delta("device_reads")? as f64 / report.tally.operations as f64;
-    let (false_positives, stalls) = (delta("shelved_strangers")?, delta("shelved_stalls")?);
+    let false_positives = delta("shelved_strangers")?;
+    let stalls = delta("shelved_stalls")?;
     say(&format!("{} {reads:>15.3} {false_positives:>10} {stalls:>7}", report.line(name)));
     report.print_first_error();
     match report.tally.gets - report.tally.hits {

@@ -52,7 +52,8 @@ struct Application {
 pub(crate) fn run(arguments: &LeasesArguments) -> Result<(), BenchError> {
     target::pin_self(&arguments.server)?;
     let target = Target::start(Kind::ClusterShared, 0, &arguments.server)?;
-    let (place, count) = (&target.place, usize::from(arguments.clients));
+    let place = &target.place;
+    let count = usize::from(arguments.clients);
     for keyspace in ["cache", "shared"].into_iter().filter(|_| arguments.rounds != 0) {
         let ratio = hit_cost(place, keyspace, arguments.rounds)?;
         say(&format!("CPU time of a hit in `{keyspace}`, GETLEASE ÷ GET: {ratio:.2}"));
@@ -81,10 +82,8 @@ pub(crate) fn run(arguments: &LeasesArguments) -> Result<(), BenchError> {
         target::signal("KILL", place.processes[0]);
     });
     for it in &applications {
-        let (left, [stale, all]) = (
-            it.count_stale_keys(place).map_err(failed)?,
-            [&it.stale_count, &it.read_count].map(|it| it.load(SeqCst)),
-        );
+        let left = it.count_stale_keys(place).map_err(failed)?;
+        let [stale, all] = [&it.stale_count, &it.read_count].map(|it| it.load(SeqCst));
         say(&format!(
             "{}: {stale} of {all} reads were stale while a node was killed, and {left} stale values stay cached",
             it.name()
@@ -117,14 +116,16 @@ impl Application {
     }
 
     fn read(&self, client: &mut BlockingClient, index: usize) -> Result<(), ClientError> {
-        let ([version, invalidated], key) = (&self.versions[index], &self.key(index));
+        let [version, invalidated] = &self.versions[index];
+        let key = &self.key(index);
         let compute = || {
             let value = version.load(SeqCst).to_le_bytes().to_vec();
             self.computed_count.fetch_add(1, SeqCst);
             clock::pause(SOURCE_TIME);
             Ok::<_, ClientError>(value)
         };
-        let (version_min, mut options) = (invalidated.load(SeqCst), FillOptions::new(TTL));
+        let version_min = invalidated.load(SeqCst);
+        let mut options = FillOptions::new(TTL);
         options.lease = 20 * SOURCE_TIME;
         let value = if self.has_leases {
             client.get_or_fill(key, options, compute)?

@@ -64,7 +64,8 @@ pub(crate) fn run(arguments: &OverflowArguments) -> Result<(), BenchError> {
     say("| ---: | ---: | ---: | ---: | ---: | ---: | ---: | ---: | ---: |");
     for &value_size in &arguments.value_sizes {
         let mut cache = Cache::new(arguments, value_size);
-        let (mut random, zipf) = (Random::new(1), Zipf::new(arguments.keys));
+        let mut random = Random::new(1);
+        let zipf = Zipf::new(arguments.keys);
         let value = vec![7; value_size];
         let mut before = Status::default();
         for number in 0..2 * arguments.requests {
@@ -85,7 +86,8 @@ pub(crate) fn run(arguments: &OverflowArguments) -> Result<(), BenchError> {
 fn row(value_size: usize, requests: u64, cache: &Cache, before: Status, after: Status) -> String {
     let since = |field: fn(&Status) -> u64| (field(&after) - field(&before)) as f64;
     let percent = |count: u64| 100.0 * count as f64 / requests as f64;
-    let (hits, reads) = (since(|status| status.hits), since(|status| status.device_reads));
+    let hits = since(|status| status.hits);
+    let reads = since(|status| status.device_reads);
     // Count each tombstone write as a whole block. This is an upper bound, since the OS usually
     // coalesces some.
     let tombstone_bytes = BLOCK_SIZE as f64 * since(|status| status.note_writes);
@@ -127,7 +129,8 @@ impl Cache {
             eviction: Eviction::S3Fifo,
             slot_of: |key| u16::from_le_bytes([key[0], key[1]]) >> 2,
         });
-        let (disk_tier, unread) = (Rc::clone(&flash), arguments.unread);
+        let disk_tier = Rc::clone(&flash);
+        let unread = arguments.unread;
         store.set_eviction_listener(Box::new(move |evicted| {
             let Evicted { key, value, expires_at_ms, was_read } = *evicted;
             let was_read = was_read || unread;

@@ -123,7 +123,8 @@ fn measure(
     let address =
         *address.ok_or_else(|| BenchError::Usage(format!("`{name}` does not support RESP")))?;
     let open = || Talk::open(address, REPLY_TIMEOUT).map_err(failed);
-    let (mut pinger, mut worker) = (open()?, open()?);
+    let mut pinger = open()?;
+    let mut worker = open()?;
     let has_ended = AtomicBool::new(false);
     thread::scope(|scope| {
         let ping_thread = scope.spawn(|| -> Result<Latencies, BenchError> {
@@ -135,8 +136,8 @@ fn measure(
                 pinger.ask(&[b"PING"]).map_err(failed)?;
                 // Correct for coordinated omission: requests due during the stall would also have
                 // waited.
-                let (waited_ns, pause_ns) =
-                    (clock::now_ns() - sent_ns, PING_INTERVAL.as_nanos() as u64);
+                let waited_ns = clock::now_ns() - sent_ns;
+                let pause_ns = PING_INTERVAL.as_nanos() as u64;
                 ns.record_correct(waited_ns.min(max), pause_ns).expect("it is within the bounds");
                 clock::pause(PING_INTERVAL);
             }

@@ -27,7 +27,8 @@ pub(crate) fn percentiles(curves: &[(&str, &Histogram<u64>)]) -> String {
     for (index, (name, latency)) in curves.iter().enumerate() {
         let colour = COLOURS[index % COLOURS.len()];
         curve(&scale, latency, colour, &mut svg);
-        let (x, y) = (LEFT + 20.0, TOP + 20.0 + 20.0 * index as f64);
+        let x = LEFT + 20.0;
+        let y = TOP + 20.0 + 20.0 * index as f64;
         let name = escaped(name);
         line(&mut svg, (x, y - 4.0), (x + 25.0, y - 4.0), colour, 3.0);
         text(&mut svg, (x + 33.0, y), "start", &name);

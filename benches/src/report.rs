@@ -248,11 +248,14 @@ fn percentiles(latency: &Histogram<u64>, mut output: impl Write) -> io::Result<(
         }
         writeln!(output)?;
     }
-    let (mean, deviation) = (latency.mean() / 1000.0, latency.stdev() / 1000.0);
+    let mean = latency.mean() / 1000.0;
+    let deviation = latency.stdev() / 1000.0;
     writeln!(output, "#[Mean    = {mean:>12.3}, StdDeviation   = {deviation:>12.3}]")?;
-    let (max, total) = (latency.max() as f64 / 1000.0, latency.len());
+    let max = latency.max() as f64 / 1000.0;
+    let total = latency.len();
     writeln!(output, "#[Max     = {max:>12.3}, Total count    = {total:>12}]")?;
-    let (buckets, sub_buckets) = (latency.buckets(), latency.distinct_values());
+    let buckets = latency.buckets();
+    let sub_buckets = latency.distinct_values();
     writeln!(output, "#[Buckets = {buckets:>12}, SubBuckets     = {sub_buckets:>12}]")?;
     output.flush()
 }

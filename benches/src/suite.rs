@@ -116,8 +116,8 @@ pub(crate) fn run(arguments: &SuiteArguments) -> Result<(), BenchError> {
     let mut peers: Vec<Peer> =
         ["valkey-server", "redis-server", "etcd"].into_iter().filter_map(Peer::find).collect();
     peers.dedup_by(|one, other| one.name == other.name); // Valkey may be installed under both names.
-    let (mut table, file) =
-        (Table::new(arguments.older.is_some()), arguments.report.join("table.md"));
+    let mut table = Table::new(arguments.older.is_some());
+    let file = arguments.report.join("table.md");
     let is_selected = |case: &Case| {
         arguments.cases.is_empty() || arguments.cases.iter().any(|name| name == case.name)
     };

@@ -135,7 +135,8 @@ impl Target {
         let dir = arguments.dir.join(format!("{}-{}", std::process::id(), index));
         std::fs::create_dir_all(&dir).map_err(BenchError::file(&dir))?;
         let dir = dir.canonicalize().map_err(BenchError::file(&dir))?;
-        let (kind, place) = (variant.kind, Place::default());
+        let kind = variant.kind;
+        let place = Place::default();
         let binary = binary(arguments)?;
         let mut target = Target { kind, place, binary, children: Vec::new(), dir };
         let port = free_ports(arguments.port.saturating_add(20 * index))?;
@@ -270,7 +271,8 @@ impl Target {
         let peers: Vec<String> =
             (0..3).map(|node| format!("e{node}={}", url(port + 3 + node))).collect();
         for node in 0..3 {
-            let (client, peer) = (url(port + node), url(port + 3 + node));
+            let client = url(port + node);
+            let peer = url(port + 3 + node);
             let name = format!("e{node}");
             let mut command = pinned(Path::new("etcd"), arguments);
             command.args(["--name", &name, "--data-dir"]).arg(self.dir.join(&name));

@@ -242,7 +242,8 @@ fn replay(target: &Target, keys: &[u64], arguments: &TraceArguments) -> Result<R
     };
     let mut source = Replay::new(keys, connections, arguments.value_size);
     let mut tally = Tally::new();
-    let (start_ns, cpu_before_us) = (clock::now_ns(), cpu::used_us(&target.place.processes));
+    let start_ns = clock::now_ns();
+    let cpu_before_us = cpu::used_us(&target.place.processes);
     drive(&target.place, &share, &mut source, &mut tally)?;
     let seconds = (clock::now_ns() - start_ns) as f64 / 1e9;
     let cpu_us = cpu::used_us(&target.place.processes) - cpu_before_us;

@@ -33,7 +33,8 @@ fn values(versions: &VersionSet) -> Vec<Bytes> {
 }
 
 fn main() -> Result<(), Box<dyn Error>> {
-    let (mut left, mut right) = (VersionSet::default(), VersionSet::default());
+    let mut left = VersionSet::default();
+    let mut right = VersionSet::default();
     write(&mut left, 1, "milk");
     write(&mut right, 2, "eggs");
     left.merge(&right);

@@ -281,7 +281,8 @@ impl FusedIterator for Operations<'_> {}
 #[inline]
 fn take_operation<'a>(rest: &mut &'a [u8]) -> Result<(Operation<'a>, ValueType), BatchError> {
     let [tag] = *take(rest, 1)? else { unreachable!("took one byte") };
-    let (tag, is_typed) = (tag & !FLAG_TYPED, tag & FLAG_TYPED != 0);
+    let is_typed = tag & FLAG_TYPED != 0;
+    let tag = tag & !FLAG_TYPED;
     if TAG_PUT_EXPIRING < tag || is_typed && tag == TAG_DELETE {
         return Err(BatchError::Field("tag"));
     }

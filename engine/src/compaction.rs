@@ -224,7 +224,8 @@ fn choose(candidates: &[Candidate], wanted: u64, moves_max: u64) -> Vec<u32> {
         // Segments without live data come first.
         (candidate.live != 0, u128::MAX - benefit(candidate), candidate.segment)
     });
-    let (mut gained, mut moved) = (0, 0);
+    let mut gained = 0;
+    let mut moved = 0;
     let mut victims = Vec::new();
     for candidate in sorted {
         let enough = wanted <= gained && candidate.live != 0;
@@ -353,7 +354,8 @@ impl Planner {
     /// Returns the number of cycles that have not reduced the garbage. Cycles alone make it vary by
     /// about a segment, as one segment is started and another is filled.
     fn count_futile(&mut self, state: &LogState) -> u32 {
-        let (garbage, segment) = (state.garbage(), state.segment_size);
+        let garbage = state.garbage();
+        let segment = state.segment_size;
         if garbage + segment / 2 <= self.level || self.level + 2 * segment <= garbage {
             (self.level, self.futile) = (garbage, 0);
         }
@@ -364,7 +366,8 @@ impl Planner {
 /// Returns a plan with a grant if rewriting index pages would reclaim space but most of them do not
 /// fit into the headroom.
 fn plan_page_rewrite(state: &LogState, store: &dyn StoreSet, reserved: u64) -> Option<Plan> {
-    let (segment, stale) = (state.segment_size, store.stale_pages(u64::MAX));
+    let segment = state.segment_size;
+    let stale = store.stale_pages(u64::MAX);
     let is_due = segment <= stale.gain && 2 * state.stale < stale.gain;
     let size =
         checkpoint_size(store, reserved, segment) + headroom::taken_by_pages(stale.bytes, segment);
@@ -487,7 +490,8 @@ pub fn relocate(
     let mut bytes = 0;
     for (index, operation) in (0..).zip(batch.operations()) {
         let Operation::Put { key, value, expires_at_ms } = operation else { continue };
-        let (slot, from) = (slot_of(key), (location, index));
+        let slot = slot_of(key);
+        let from = (location, index);
         if !slots.contains(&slot) || !store.refers_to(slot, key, from) {
             continue;
         }

@@ -64,7 +64,8 @@ fn bucket_max(index: usize) -> u64 {
     if index < EXACT {
         return index;
     }
-    let (doubling, quarter) = ((index - EXACT) / 4, (index - EXACT) % 4);
+    let doubling = (index - EXACT) / 4;
+    let quarter = (index - EXACT) % 4;
     ((5 + quarter) << (doubling + 1)) - 1
 }
 

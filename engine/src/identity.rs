@@ -22,7 +22,8 @@ impl Identity {
         if self.name.len() <= NAME_SIZE_MAX {
             Ok(())
         } else {
-            let (what, limit) = ("the node's name", NAME_SIZE_MAX);
+            let what = "the node's name";
+            let limit = NAME_SIZE_MAX;
             Err(EngineError::Size { what, size: self.name.len(), size_max: limit })
         }
     }

@@ -458,7 +458,8 @@ impl Run {
 /// Returns the index of the first word not below `wanted`, by exponential search from `guess`.
 fn lower_bound(words: &[u64], wanted: u64, guess: usize) -> usize {
     let mut step = 4;
-    let (mut low, mut high) = (guess, guess);
+    let mut low = guess;
+    let mut high = guess;
     while 0 < low && wanted <= words[low - 1] {
         (low, high) = (low.saturating_sub(step), low);
         step *= 2;

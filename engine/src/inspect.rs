@@ -234,7 +234,8 @@ struct Inspection {
 impl Inspection {
     fn run(&mut self, each: &mut dyn FnMut(Finding)) -> io::Result<()> {
         let mut window = vec![0; (2 * WINDOW_SIZE).min(self.size as usize)];
-        let (mut start, mut end) = (0, 0);
+        let mut start = 0;
+        let mut end = 0;
         let mut offset = 0;
         while offset + BLOCK_SIZE as u64 <= self.size {
             let rest = (self.size - offset).min(crate::limits::CHUNK_SIZE_MAX as u64);
@@ -280,7 +281,8 @@ impl Inspection {
 
     fn end_gap(&mut self, end: u64, each: &mut dyn FnMut(Finding)) {
         let Some((offset, written, torn)) = self.gap.take() else { return };
-        let (segment, size) = (self.segment, end - offset);
+        let segment = self.segment;
+        let size = end - offset;
         if written || end != self.size {
             each(Finding::Damage { segment, offset, size, torn });
         } else {
@@ -297,7 +299,8 @@ impl Inspection {
         each: &mut dyn FnMut(Finding),
     ) -> u64 {
         self.recycled |= header.recycled;
-        let (segment, size) = (self.segment, header.chunk_size() as u64);
+        let segment = self.segment;
+        let size = header.chunk_size() as u64;
         each(Finding::Chunk(ChunkSummary {
             segment,
             offset,

@@ -397,7 +397,8 @@ impl Engine {
         if self.failed {
             return Poll::Ready(Err(EngineError::Failed));
         }
-        let (mut completions, mut count) = (mem::take(&mut self.completions), 0);
+        let mut completions = mem::take(&mut self.completions);
+        let mut count = 0;
         loop {
             self.start_work();
             if self.disk_io.disk.poll(context, &mut completions).is_pending() {

@@ -218,7 +218,8 @@ impl<R: Read> Reader<R> {
     pub fn next_block(&mut self) -> Result<Option<&[u8]>, SaveFileError> {
         let mut header = [0; BLOCK_HEADER_SIZE];
         read_exact(&mut self.source, &mut header)?;
-        let (stored_size, size) = (u32_at(&header, 4) as usize, u32_at(&header, 8) as usize);
+        let stored_size = u32_at(&header, 4) as usize;
+        let size = u32_at(&header, 8) as usize;
         if BLOCK_SIZE_MAX < size || size < stored_size {
             return Err(SaveFileError::Corrupt);
         }

@@ -77,7 +77,8 @@ impl Pass {
     pub fn begin(engine: &Engine, store: &dyn StoreSet) -> Pass {
         let known = engine.segments().map(|(segment, _)| segment);
         let left = known.chain(store.live_segments()).collect();
-        let (expected, durable) = (engine.start_sequence(), engine.durable());
+        let expected = engine.start_sequence();
+        let durable = engine.durable();
         Pass { left, expected, durable }
     }
 
@@ -128,7 +129,8 @@ impl SegmentCheck {
     /// Starts a check. Returns `None` if the segment is open and has no durable data yet. If the
     /// segment does not exist, all its data counts as lost.
     pub fn begin(engine: &Engine, segment: u32) -> Option<SegmentCheck> {
-        let (end, is_open) = (engine.durable_end(segment), engine.is_open(segment));
+        let end = engine.durable_end(segment);
+        let is_open = engine.is_open(segment);
         let is_blank = is_open && end == 0;
         (!is_blank).then(|| SegmentCheck {
             segment,
@@ -253,7 +255,8 @@ impl SegmentCheck {
         (slot, first): (u16, Rank),
         count: usize,
     ) -> Result<(Vec<Lost>, Option<Rank>), Spilled> {
-        let (mut lost, mut last) = (Vec::new(), None);
+        let mut lost = Vec::new();
+        let mut last = None;
         for (index, (rank, known)) in store.all_from(slot, first).enumerate() {
             if last.replace(rank).is_some_and(|last| last != rank) && count <= index {
                 return Ok((lost, Some(rank)));

@@ -7,7 +7,9 @@ use libfuzzer_sys::fuzz_target;
 
 /// Decodes a whole file and encodes it again.
 fn reencode(mut bytes: &[u8]) -> Result<Vec<u8>, Damage> {
-    let (mut reader, mut writer, mut target) = (Reader::new(), None::<Writer>, Vec::new());
+    let mut reader = Reader::new();
+    let mut writer = None::<Writer>;
+    let mut target = Vec::new();
     while let Some((frame, size)) = reader.next(bytes)? {
         assert!(size <= reader.needs(bytes) && size <= bytes.len());
         match (frame, &mut writer) {

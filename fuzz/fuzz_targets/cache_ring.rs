@@ -84,7 +84,8 @@ fn intact_disk(is_encrypted: bool) -> MemoryDisk {
     let mut flash = open(&disk, is_encrypted, RING);
     run_until_idle(&mut flash); // Keys are not admitted until the first segment exists.
     for number in 0..KEY_COUNT {
-        let (key, value) = (key(number), value(number));
+        let key = key(number);
+        let value = value(number);
         flash.admit(&Candidate { key: &key, value: &value, expires_at_ms: 0, was_read: true });
         run_until_idle(&mut flash);
     }
@@ -93,7 +94,8 @@ fn intact_disk(is_encrypted: bool) -> MemoryDisk {
 }
 
 fn open(disk: &MemoryDisk, is_encrypted: bool, ring: u64) -> Flash {
-    let (root, seed) = (RootKey::new([1; 32]), Seed::new([ring as u8; 32]));
+    let root = RootKey::new([1; 32]);
+    let seed = Seed::new([ring as u8; 32]);
     let options = Options {
         size_max: (SEGMENT_SIZE + 4096) * 5,
         segment_size: SEGMENT_SIZE,

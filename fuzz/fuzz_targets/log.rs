@@ -86,7 +86,8 @@ fn check_reads(disk: &MemoryDisk, encoding: usize, changes: &[Change]) {
         wanted
             .extend([engine.read(location), engine.locate(near)].map(|ticket| (ticket, position)));
     }
-    let (mut context, mut events) = (Context::from_waker(Waker::noop()), Vec::new());
+    let mut context = Context::from_waker(Waker::noop());
+    let mut events = Vec::new();
     while !wanted.is_empty() {
         if let Poll::Ready(result) = engine.poll(&mut context, &mut events) {
             result.expect("a corrupt read does not stop the engine");
@@ -107,7 +108,8 @@ fn check_reads(disk: &MemoryDisk, encoding: usize, changes: &[Change]) {
 }
 
 fn options(encoding: usize, serve_with_holes: bool) -> Options {
-    let (root, seed) = (RootKey::new([1; 32]), Seed::new([2; 32]));
+    let root = RootKey::new([1; 32]);
+    let seed = Seed::new([2; 32]);
     Options {
         compress: encoding & 1 != 0,
         encryption: (encoding & 2 != 0).then_some(Encryption { root, seed }),

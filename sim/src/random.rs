@@ -154,7 +154,8 @@ mod tests {
     #[test]
     fn a_time_slice_does_not_depend_on_earlier_slices() {
         let sliced = || Moments::new(Random::new(7, "disk 1"));
-        let (mut busy, mut idle) = (sliced(), sliced());
+        let mut busy = sliced();
+        let mut idle = sliced();
         let early: Vec<u64> = (0..100).map(|_| busy.at(1).next_u64()).collect();
         assert_ne!(early[0], early[1], "the stream advances within a slice");
         assert_eq!(busy.at(5_000).next_u64(), idle.at(5_000).next_u64());

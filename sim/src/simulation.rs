@@ -471,7 +471,8 @@ impl World {
 
     fn report(&self) -> Report {
         let failure = self.first_failure.borrow_mut().take();
-        let (history, invariants) = (self.history.borrow(), self.invariants.borrow());
+        let history = self.history.borrow();
+        let invariants = self.invariants.borrow();
         let summary = Summary {
             seed: self.plan.seed,
             scenario: self.plan.scenario_name().to_owned(),

@@ -41,7 +41,8 @@ fn dependencies_with_a_reason() -> BTreeSet<String> {
 
 #[test]
 fn every_direct_dependency_has_a_reason_and_every_reason_a_dependency() {
-    let (direct, explained) = (direct_dependencies(), dependencies_with_a_reason());
+    let direct = direct_dependencies();
+    let explained = dependencies_with_a_reason();
     let unexplained: Vec<_> = direct.difference(&explained).collect();
     assert!(unexplained.is_empty(), "no reason in deny.toml for {unexplained:?}");
     let stale: Vec<_> = explained.difference(&direct).collect();
@@ -99,7 +100,8 @@ fn files() -> Vec<PathBuf> {
     let mut directories = vec![root().to_owned()];
     while let Some(directory) = directories.pop() {
         for entry in fs::read_dir(directory).unwrap().flatten() {
-            let (path, name) = (entry.path(), entry.file_name().into_string().unwrap());
+            let path = entry.path();
+            let name = entry.file_name().into_string().unwrap();
             let is_hidden = name.starts_with('.') && name != ".ci" && name != ".github";
             if !path.is_dir() {
                 files.push(path);
@@ -132,7 +134,8 @@ fn anchors(markdown: &str) -> BTreeSet<String> {
     for line in prose_lines(markdown).filter(|line| line.starts_with('#')) {
         let mut base = line.trim_start_matches('#').trim().to_lowercase().replace(' ', "-");
         base.retain(|letter| letter.is_alphanumeric() || "-_".contains(letter));
-        let (mut anchor, mut repeats) = (base.clone(), 0);
+        let mut anchor = base.clone();
+        let mut repeats = 0;
         while !anchors.insert(anchor) {
             repeats += 1;
             anchor = format!("{base}-{repeats}");
@@ -196,7 +199,8 @@ fn every_table_has_a_header_row() {
 
 #[test]
 fn every_page_named_in_a_source_file_exists() {
-    let (mut count, mut missing) = (0, Vec::new());
+    let mut count = 0;
+    let mut missing = Vec::new();
     for file in files() {
         let is_source = has_extension(&file, &["rs", "yaml", "yml", "sh", "toml", "service"]);
         if !is_source && file.extension().is_some() {

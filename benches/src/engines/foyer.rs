@@ -59,7 +59,8 @@ impl super::Engine for Foyer {
         self.runtime.block_on(async {
             let mut readers = JoinSet::new();
             for keys in keys.chunks(keys.len().div_ceil(DEPTH).max(1)) {
-                let (cache, keys) = (self.cache.clone(), keys.to_vec());
+                let cache = self.cache.clone();
+                let keys = keys.to_vec();
                 readers.spawn(async move {
                     let mut found = 0;
                     for key in keys {

@@ -54,7 +54,8 @@ impl Log {
             eviction: Eviction::Fifo,
             slot_of,
         });
-        let (events, data_dir) = (Vec::new(), TempDir(dir));
+        let events = Vec::new();
+        let data_dir = TempDir(dir);
         Ok(Log { engine, store, version: 0, events, waker: waker(), data_dir })
     }
 
@@ -102,7 +103,9 @@ impl super::Engine for Log {
     }
 
     fn read(&mut self, keys: &[u64]) -> Result<usize, BenchError> {
-        let (mut keys, mut in_flight, mut found) = (keys.iter(), 0, 0);
+        let mut keys = keys.iter();
+        let mut in_flight = 0;
+        let mut found = 0;
         loop {
             while in_flight < DEPTH
                 && let Some(&key) = keys.next()

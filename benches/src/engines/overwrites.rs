@@ -32,11 +32,14 @@ fn measure(engine: &mut dyn Engine, arguments: &EnginesArguments) -> Result<Stri
     let value = workload::value(value_size);
     super::fill(engine, keys, &value)?;
     wait_until_idle(engine)?;
-    let (mut random, zipf) = (Random::new(1), Zipf::new(keys));
+    let mut random = Random::new(1);
+    let zipf = Zipf::new(keys);
     let process = engine.process();
-    let (before, before_us, start_ns) =
-        (io_bytes(process)?, cpu::used_us(&[process]), clock::now_ns());
-    let (mut peak, mut puts) = (disk_usage(engine.data_dir()), 0);
+    let before = io_bytes(process)?;
+    let before_us = cpu::used_us(&[process]);
+    let start_ns = clock::now_ns();
+    let mut peak = disk_usage(engine.data_dir());
+    let mut puts = 0;
     let sample_interval = (keys / SAMPLE_COUNT).max(1);
     while puts < times * keys {
         let drawn = (0..group).map(|_| workload::mixed(zipf.draw(&mut random)) % keys);
@@ -52,8 +55,8 @@ fn measure(engine: &mut dyn Engine, arguments: &EnginesArguments) -> Result<Stri
     let entry = (value_size + workload::KEY_SIZE) as u64;
     let written = (io_bytes(process)?.written - before.written) as f64 / (puts * entry) as f64;
     let live_bytes = (keys * entry) as f64;
-    let (peak, last) =
-        (peak as f64 / live_bytes, disk_usage(engine.data_dir()) as f64 / live_bytes);
+    let peak = peak as f64 / live_bytes;
+    let last = disk_usage(engine.data_dir()) as f64 / live_bytes;
     Ok(format!(
         "| {:.0} | {:.1} | {written:.2} | {peak:.2} | {last:.2} | {:.2} |",
         puts as f64 / seconds,

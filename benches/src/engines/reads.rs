@@ -73,8 +73,9 @@ fn measure(
     drop_page_cache(engine.data_dir())?;
     let mut random = Random::new(round.into());
     let process = engine.process();
-    let (before, before_us, start_ns) =
-        (io_bytes(process)?, cpu::used_us(&[process]), clock::now_ns());
+    let before = io_bytes(process)?;
+    let before_us = cpu::used_us(&[process]);
+    let start_ns = clock::now_ns();
     let end_ns = start_ns + (arguments.seconds * 1e9) as u64;
     let mut reads = 0;
     while clock::now_ns() < end_ns {
@@ -85,7 +86,8 @@ fn measure(
         }
         reads += found;
     }
-    let (reads, seconds) = (reads as f64, (clock::now_ns() - start_ns) as f64 / 1e9);
+    let reads = reads as f64;
+    let seconds = (clock::now_ns() - start_ns) as f64 / 1e9;
     samples.rates.push(reads / seconds);
     samples.cpu_us.push((cpu::used_us(&[process]) - before_us) as f64 / reads);
     samples.bytes.push((io_bytes(process)?.read - before.read) as f64 / reads);

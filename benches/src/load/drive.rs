@@ -133,7 +133,8 @@ fn send_due(
     now: u64,
 ) -> Result<(), BenchError> {
     let first = schedule.connection;
-    let (mut attempts, mut empty) = (0, 0);
+    let mut attempts = 0;
+    let mut empty = 0;
     while schedule.next_ns <= now as f64 && empty < connections.len() {
         let connection = &mut connections[schedule.connection];
         if IN_FLIGHT_MAX <= connection.in_flight() {

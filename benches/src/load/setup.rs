@@ -46,7 +46,8 @@ impl Setup {
         let mut request = Vec::new();
         resp::command(command, &mut request);
         self.socket.write_all(&request).and_then(|()| self.socket.flush()).map_err(failed)?;
-        let (mut line, mut byte) = (Vec::new(), [0]);
+        let mut line = Vec::new();
+        let mut byte = [0];
         while !line.ends_with(b"\n") && line.len() < LINE_SIZE_MAX {
             self.socket.read_exact(&mut byte).map_err(failed)?;
             line.extend(byte);

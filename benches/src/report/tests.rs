@@ -53,7 +53,9 @@ fn base64(text: &str) -> Vec<u8> {
     let alphabet = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
     let digits = text.bytes().take_while(|&byte| byte != b'=');
     let digits = digits.map(|byte| alphabet.iter().position(|&digit| digit == byte).unwrap());
-    let (mut bits, mut count, mut bytes) = (0_usize, 0, Vec::new());
+    let mut bits = 0_usize;
+    let mut count = 0;
+    let mut bytes = Vec::new();
     for digit in digits {
         bits = bits << 6 | digit;
         count += 6;

@@ -150,7 +150,8 @@ fn measure(
     seconds: f64,
     seed: u64,
 ) -> Result<f64, BenchError> {
-    let (place, duration_ns) = (&subject.target.place, (seconds * 1e9) as u64);
+    let place = &subject.target.place;
+    let duration_ns = (seconds * 1e9) as u64;
     let end_ns = clock::now_ns() + duration_ns + REPLY_TIMEOUT.as_nanos() as u64;
     let share = load::share(pace, 0, 1, Window { begin_ns: 0, end_ns });
     let mut requests =

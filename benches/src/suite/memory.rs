@@ -95,7 +95,8 @@ pub(super) fn run(
     arguments: &SuiteArguments,
 ) -> Result<Vec<Column>, BenchError> {
     let Load { workload, .. } = Load::parse_from(case.load.split(' '));
-    let (mut own, mut columns) = (Vec::new(), Vec::new());
+    let mut own = Vec::new();
+    let mut columns = Vec::new();
     for mut subject in start_subjects(case, &workload, &peers[..peers.len().min(1)], arguments)? {
         if subject.role != Role::Baseline {
             subject.target.place.keyspace = database;
@@ -123,7 +124,8 @@ fn column(heading: String, figures: &[f64]) -> Column {
 
 /// Returns the bytes per key of each shape.
 fn measure(client: &mut Client, key_count: u64) -> Result<Vec<f64>, BenchError> {
-    let (mut sizes, empty_bytes) = (Vec::new(), used_bytes(client)?);
+    let mut sizes = Vec::new();
+    let empty_bytes = used_bytes(client)?;
     for shape in &SHAPES {
         let half_bytes = fill(client, shape, 0..key_count)?;
         let full_bytes = fill(client, shape, key_count..2 * key_count)?;

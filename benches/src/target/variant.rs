@@ -102,7 +102,8 @@ impl Target {
         port: u16,
         arguments: &ServerArguments,
     ) -> Result<ServerArguments, BenchError> {
-        let (mut arguments, dir) = (arguments.clone(), self.dir.display().to_string());
+        let mut arguments = arguments.clone();
+        let dir = self.dir.display().to_string();
         if variant.grpc {
             arguments.settings.push(format!("listen.http={}", loopback(port + HTTP_PORT_OFFSET)));
         }

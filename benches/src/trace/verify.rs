@@ -93,11 +93,13 @@ pub(super) fn run(
     keys: &[u64],
     arguments: &TraceArguments,
 ) -> Result<(), BenchError> {
-    let (place, connections) = (&target.place, usize::from(arguments.pace.connections));
+    let place = &target.place;
+    let connections = usize::from(arguments.pace.connections);
     if arguments.kill && place.processes.len() < 3 {
         return Err(BenchError::Usage("`--kill` needs a target with three nodes".to_owned()));
     }
-    let (done, value_size) = (&AtomicUsize::new(0), arguments.value_size);
+    let done = &AtomicUsize::new(0);
+    let value_size = arguments.value_size;
     let (total, failover) = std::thread::scope(|scope| {
         let spawn = |server| {
             let own =
@@ -119,7 +121,8 @@ pub(super) fn run(
         }
         (total, failover)
     });
-    let (name, Counts { hits, misses, stale, failed }) = (target.kind.name(), total);
+    let name = target.kind.name();
+    let Counts { hits, misses, stale, failed } = total;
     say(&format!(
         "{name}: {hits} hits ({:.2} %), {misses} misses, {failed} failed requests, {stale} stale values",
         100.0 * hits as f64 / (hits + misses).max(1) as f64
@@ -142,7 +145,8 @@ fn replay(
     value_size: usize,
     done: &AtomicUsize,
 ) -> Counts {
-    let (mut counts, mut versions) = (Counts::default(), Versions::default());
+    let mut counts = Counts::default();
+    let mut versions = Versions::default();
     for key in keys {
         done.fetch_add(1, Ordering::Relaxed);
         let name = format!("key:{key}");

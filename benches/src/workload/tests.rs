@@ -35,7 +35,8 @@ fn uniform_draws_cover_all_keys_and_differ_between_streams() {
         let mut workload = Workload::new(&arguments("set", Distribution::Uniform), stream);
         (0..20_000).map(|_| workload.draw().key).collect::<Vec<_>>()
     };
-    let (first, second) = (draws(0), draws(1));
+    let first = draws(0);
+    let second = draws(1);
     assert_ne!(first, second);
     assert_eq!(first, draws(0));
     assert_eq!(std::collections::BTreeSet::from_iter(first).len(), 1000);
@@ -53,7 +54,8 @@ fn operations_encode_as_resp_commands() {
 
 #[test]
 fn a_pair_has_one_key_and_one_connection() {
-    let (mix, distribution) = ("set+expire".parse().unwrap(), Distribution::Uniform);
+    let mix = "set+expire".parse().unwrap();
+    let distribution = Distribution::Uniform;
     let arguments = WorkloadArguments { mix, keys: 1 << 30, distribution, value_size: 1, seed: 1 };
     let mut workload = Workload::new(&arguments, 0);
     let [set, other, expire] = [0, 1, 0].map(|connection| workload.next(connection).unwrap());

@@ -181,7 +181,8 @@ mod tests {
     /// Compares the map with a `BTreeMap` under random operations on slowly rising keys.
     #[test]
     fn matches_btree_map() {
-        let (mut map, mut tree) = (Ascending::default(), BTreeMap::new());
+        let mut map = Ascending::default();
+        let mut tree = BTreeMap::new();
         for step in 0..5_000 {
             let key = step / 8 + scramble(2 * step) % 24;
             assert_eq!(map.get(key), tree.get(&key));

@@ -286,7 +286,8 @@ impl PlacementMap {
                 durability: Durability::None,
             },
         ]);
-        let (expected, catalog) = (Vec::new(), Catalog::default());
+        let expected = Vec::new();
+        let catalog = Catalog::default();
         PlacementMap { epoch: 1, nodes, shards, keyspaces, expected, catalog }.validated()
     }
 

@@ -369,7 +369,8 @@ impl Replica {
 impl Replica {
     /// Processes one input and appends the resulting effects. Paxos ignores `terms`.
     pub fn step(&mut self, now: Micros, input: Input, terms: Terms, effects: &mut Effects) {
-        let (promised_before, commit_before) = (self.promised, self.log.commit());
+        let promised_before = self.promised;
+        let commit_before = self.log.commit();
         match input {
             Input::Tick => self.tick(now, effects),
             Input::Receive { from, message } => self.receive(now, from, message, terms, effects),

@@ -36,7 +36,8 @@ impl Batch {
 
     /// Adds a write of a value without a TTL.
     pub fn put(&mut self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> &mut Batch {
-        let (key, value) = (key.as_ref(), value.as_ref());
+        let key = key.as_ref();
+        let value = value.as_ref();
         self.add(key.len() + value.len(), || set(key, value, None, &[]))
     }
 
@@ -47,7 +48,8 @@ impl Batch {
         value: impl AsRef<[u8]>,
         ttl: Duration,
     ) -> &mut Batch {
-        let (key, value) = (key.as_ref(), value.as_ref());
+        let key = key.as_ref();
+        let value = value.as_ref();
         self.add(key.len() + value.len(), || set(key, value, Some(ttl), &[]))
     }
 

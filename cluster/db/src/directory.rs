@@ -20,7 +20,8 @@ use crate::{Error, ErrorKind, Result};
 const CREATING: &str = "CREATING";
 
 pub(crate) async fn start_node(dir: &Path, config: NodeConfig) -> Result<Rc<Node>> {
-    let (marker, io_error) = (dir.join(CREATING), |source| io_error(dir, source));
+    let marker = dir.join(CREATING);
+    let io_error = |source| io_error(dir, source);
     let mut started = start_on(lock(dir)?, config.clone()).await;
     if matches!(started, Err(NodeError::Abandoned)) {
         let mut disk = lock(dir)?;

@@ -50,9 +50,11 @@ pub(crate) struct Handle {
 
 impl Handle {
     pub(crate) async fn start(dir: &Path, options: &Options) -> Result<Handle> {
-        let (config, dir) = (options.node_config()?, dir.to_owned());
-        let ((requests, received), (on_start, started), (on_end, ended)) =
-            (mpsc::unbounded(), oneshot::channel(), oneshot::channel());
+        let config = options.node_config()?;
+        let dir = dir.to_owned();
+        let (requests, received) = mpsc::unbounded();
+        let (on_start, started) = oneshot::channel();
+        let (on_end, ended) = oneshot::channel();
         let thread =
             std::thread::Builder::new().name("evenkeel-db".to_owned()).stack_size(STACK_SIZE);
         thread.spawn(move || run(dir, config, received, on_start, on_end)).map_err(|error| {
@@ -167,7 +169,8 @@ async fn serve(node: &Rc<Node>, mut requests: mpsc::UnboundedReceiver<Request>) 
     let acquire =
         |count: usize| Arc::clone(&units).acquire_many_owned(count.min(UNIT_COUNT_MAX) as u32);
     while let Some(Request { work, size, reply }) = requests.next().await {
-        let (permit, order) = (acquire(1 + size / UNIT_SIZE).await, PipelineOrder::default());
+        let permit = acquire(1 + size / UNIT_SIZE).await;
+        let order = PipelineOrder::default();
         let execution = match work {
             Work::Command(command) => node.invoke(KEYSPACE_DEFAULT, &command.borrowed(), &order),
             Work::Transaction(statements) => {

@@ -78,8 +78,9 @@ impl Scan {
 
     /// Reads up to `count` keys, and removes them from the selection. Returns `None` if there are no more.
     async fn next_page(&mut self, db: &AsyncDb, count: usize) -> Result<Option<Vec<Entry>>> {
-        let (low, high, count) =
-            (argument(&self.low, b'-'), argument(&self.high, b'+'), count.to_string());
+        let low = argument(&self.low, b'-');
+        let high = argument(&self.high, b'+');
+        let count = count.to_string();
         let mut rest = vec![&high[..], b"COUNT", count.as_bytes(), b"WITHVALUES"];
         rest.extend(self.is_reversed.then_some(&b"REV"[..]));
         let items = match db.read_range(&low, &rest).await? {

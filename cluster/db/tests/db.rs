@@ -52,7 +52,8 @@ fn noise(size: usize, mut state: u64) -> Vec<u8> {
 #[test]
 fn values_and_ttls_survive_a_reopening() {
     let dir = TempDir::new("reopen");
-    let (db, large) = (Db::open(&dir.0).unwrap(), noise(8 << 20, 1));
+    let db = Db::open(&dir.0).unwrap();
+    let large = noise(8 << 20, 1);
     db.put("", "").unwrap();
     db.put(b"\0\xff", &large).unwrap();
     db.put_with_ttl("hour", "1", HOUR).unwrap();
@@ -117,7 +118,8 @@ fn compare_and_set_counts_each_increment_once() {
 #[test]
 fn scans_return_their_keys_in_order() {
     let dir = TempDir::new("scan");
-    let (db, mut batch) = (Db::open(&dir.0).unwrap(), Batch::new());
+    let db = Db::open(&dir.0).unwrap();
+    let mut batch = Batch::new();
     let numbered = Vec::from_iter((0..500).map(|number| format!("n:{number:03}").into_bytes()));
     numbered.iter().for_each(|key| _ = batch.put(key, key));
     let longest = vec![0xff; 4096];
@@ -145,7 +147,8 @@ fn futures_run_concurrently_on_another_thread() {
     let work = async move {
         let db = AsyncDb::open(path).await?;
         try_join_all((0..5000_u32).map(|number| db.put(number.to_string(), "v"))).await?;
-        let (mut entries, mut count) = (db.scan(Scan::all()), 0);
+        let mut entries = db.scan(Scan::all());
+        let mut count = 0;
         while entries.next().await.transpose()?.is_some() {
             count += 1;
         }
@@ -158,7 +161,8 @@ fn futures_run_concurrently_on_another_thread() {
 fn invalid_input_changes_nothing() {
     let dir = TempDir::new("invalid");
     assert_eq!(kind(Db::open_with(&dir.0, Options::new().disk_max(1000))), ErrorKind::InvalidInput);
-    let (db, value) = (Db::open(&dir.0).unwrap(), vec![0; 8 << 20]);
+    let db = Db::open(&dir.0).unwrap();
+    let value = vec![0; 8 << 20];
     let results = [
         db.put([0; 4097], ""),
         db.put("k", vec![0; (8 << 20) + 1]),
@@ -177,7 +181,9 @@ fn invalid_input_changes_nothing() {
 #[ignore = "ci"]
 fn the_largest_batches_are_written() {
     let dir = TempDir::new("large");
-    let (db, value, mut small) = (Db::open(&dir.0).unwrap(), noise(7 << 20, 2), Batch::new());
+    let db = Db::open(&dir.0).unwrap();
+    let value = noise(7 << 20, 2);
+    let mut small = Batch::new();
     db.write(Batch::new().put("a", &value).put("b", &value).put("c", &value).put("d", &value))
         .unwrap();
     (0..50_000).for_each(|number| _ = small.put(format!("k{number}"), [0; 500]));
@@ -197,7 +203,8 @@ fn a_directory_with_other_or_corrupt_files_is_refused() {
     );
     std::fs::remove_file(notes).unwrap();
 
-    let (db, value) = (Db::open(&dir.0).unwrap(), noise(1000, 3));
+    let db = Db::open(&dir.0).unwrap();
+    let value = noise(1000, 3);
     db.put("k", &value).unwrap();
     drop(db);
     for entry in std::fs::read_dir(&dir.0).unwrap() {
@@ -233,8 +240,8 @@ fn a_directory_whose_first_open_was_interrupted_opens() {
 #[ignore = "ci"]
 fn a_full_disk_refuses_writes_until_keys_are_deleted() {
     let dir = TempDir::new("full");
-    let (db, value) =
-        (Db::open_with(&dir.0, Options::new().disk_max(128 << 20)).unwrap(), noise(512 << 10, 5));
+    let db = Db::open_with(&dir.0, Options::new().disk_max(128 << 20)).unwrap();
+    let value = noise(512 << 10, 5);
     let put = |number: u32| db.put(number.to_string(), &value);
     let (count, error) = (0..300).find_map(|number| Some((number, put(number).err()?))).unwrap();
     assert!(error.kind() == ErrorKind::DiskFull && 100 < count, "{error} after {count} values");

@@ -42,7 +42,8 @@ fn arm(path: &TokenStream, owner: &str, fields: &Fields) -> TokenStream {
     let members = Vec::from_iter(fields.members());
     let bindings = Vec::from_iter((0..members.len()).map(|index| format_ident!("field_{index}")));
     let visits = fields.iter().zip(&members).zip(&bindings).map(|((field, member), binding)| {
-        let (name, visit) = (format!("::{owner}.{}", quote!(#member)), visit(&field.ty));
+        let name = format!("::{owner}.{}", quote!(#member));
+        let visit = visit(&field.ty);
         quote!({
             let (name, value) = (concat!(module_path!(), #name), #binding);
             #visit

@@ -182,7 +182,8 @@ impl Caller {
         front_end: FrontEnd,
         login: std::result::Result<Option<Rc<Login>>, Denial>,
     ) -> Caller {
-        let (shared, client) = (Rc::clone(shared), Rc::clone(client));
+        let shared = Rc::clone(shared);
+        let client = Rc::clone(client);
         let login = RefCell::new(login);
         let origin = SendWrapper::new(Rc::new(Origin { shared, client, front_end, login }));
         Caller { origin, deadline_us: None, consistency: None }

@@ -116,7 +116,8 @@ pub async fn write<E>(
     keyspaces: Vec<Keyspace>,
     accounts: &[u8],
 ) -> Step<(), E> {
-    let (manifest, default) = (manifest(keyspaces), default_keyspace(header.shard_count as u16));
+    let manifest = manifest(keyspaces);
+    let default = default_keyspace(header.shard_count as u16);
     let mut frames = encode_manifest(&manifest, accounts);
     for (stream, keyspace) in [&default].into_iter().chain(manifest.with_keys()).enumerate() {
         header.id = manifest.stream_id(stream);
@@ -278,12 +279,13 @@ impl<R, W> Stream<'_, R, W> {
         R: Source<E>,
         W: Sink<E>,
     {
-        let (taken_ms, mut cursor) = (clock::wall_ms(), 0);
+        let taken_ms = clock::wall_ms();
+        let mut cursor = 0;
         loop {
             let (next, mut keys) = self.source.scan(self.keyspace, cursor).await?;
             while !keys.is_empty() {
-                let (found, mut parts) =
-                    (self.source.siblings(self.keyspace, &keys).await?, Vec::new());
+                let found = self.source.siblings(self.keyspace, &keys).await?;
+                let mut parts = Vec::new();
                 for (key, siblings) in keys.drain(..found.len()).zip(found) {
                     if !Sibling::append_key(&mut parts, &key, &Sibling::visible(siblings, taken_ms))
                     {

@@ -190,7 +190,8 @@ fn container<S: Service>(spec: Spec, help_name: &'static str) -> [Row<S>; 2] {
     let help = Spec::new(help_name, 2, FLAG_LOADING, "Lists the subcommands.");
     [
         Row::new(spec, any_user, |ctx| {
-            let (name, command) = (word(ctx, 1), word(ctx, 0).to_uppercase());
+            let name = word(ctx, 1);
+            let command = word(ctx, 0).to_uppercase();
             Outcome::error(CommandError::UnknownSubcommand { name, command }.to_string())
         }),
         Row::new(help.in_group(spec.group, spec.since), any_user, |ctx| {

@@ -359,8 +359,8 @@ impl<S: Service> Connection<S> {
     }
 
     fn first_read_state(&self) -> ReadState {
-        let (mut input, keyspace) =
-            (ReadState::default(), self.shared.initial_keyspace.borrow().clone());
+        let mut input = ReadState::default();
+        let keyspace = self.shared.initial_keyspace.borrow().clone();
         input.session.order = self.order.clone();
         input.session.start_in(keyspace, &*self.shared.service);
         input
@@ -455,7 +455,8 @@ impl<S: Service> Connection<S> {
                 Parse::Incomplete => break Stop::NeedsInput,
                 Parse::Nothing { consumed } => taken += consumed,
                 Parse::Command { arguments, consumed } => {
-                    let (session, stopwatch) = (&mut input.session, &mut input.stopwatch);
+                    let session = &mut input.session;
+                    let stopwatch = &mut input.stopwatch;
                     if !std::mem::take(&mut is_admitted)
                         && let Some(needed) =
                             self.memory_to_wait_for(session, &arguments, consumed, &limits)
@@ -622,7 +623,8 @@ impl<S: Service> Connection<S> {
     /// Adds the buffered keys to the shared prefetch batch and yields, so that other ready
     /// connections can add theirs before the batch is prefetched.
     async fn join_prefetch_batch(&self, input: &ReadState) {
-        let (shared, service) = (&self.shared, &*self.shared.service);
+        let shared = &self.shared;
+        let service = &*self.shared.service;
         if !shared.prefetch_batch.join(service, input.session.keyspace, &input.query) {
             return;
         }

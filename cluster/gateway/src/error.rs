@@ -109,7 +109,8 @@ impl ApiError {
 
 impl From<RequestError> for ApiError {
     fn from(error: RequestError) -> ApiError {
-        let (kind, outcome) = (error.kind(), error.outcome());
+        let kind = error.kind();
+        let outcome = error.outcome();
         let code = match kind {
             ErrorKind::Rejected | ErrorKind::CrossSlot | ErrorKind::ValueLost => {
                 Code::InvalidArgument

@@ -196,7 +196,8 @@ impl Gateway<Node> {
         options: HttpOptions,
     ) -> io::Result<SocketAddr> {
         let listener = listener::bind(address).await?;
-        let (address, server) = (listener.local_addr()?, http::Server::new(&self.shared, options));
+        let address = listener.local_addr()?;
+        let server = http::Server::new(&self.shared, options);
         let serve = move |client, stream| Rc::clone(&server).serve(client, stream);
         let task = listener::listen(Rc::clone(&self.shared), (Listener::Http, listener), serve);
         self.tasks.borrow_mut().push(task);
@@ -307,7 +308,8 @@ impl Gateway<Node> {
     /// The address cannot be bound.
     pub async fn listen_thrift(&self, address: SocketAddr) -> io::Result<SocketAddr> {
         let listener = listener::bind(address).await?;
-        let (address, shared) = (listener.local_addr()?, Rc::clone(&self.shared));
+        let address = listener.local_addr()?;
+        let shared = Rc::clone(&self.shared);
         let serve = move |client, stream| thrift::serve(Rc::clone(&shared), client, stream);
         let task = listener::listen(Rc::clone(&self.shared), (Listener::Thrift, listener), serve);
         self.tasks.borrow_mut().push(task);

@@ -129,8 +129,8 @@ impl Server {
     }
 
     fn date(&self) -> HeaderValue {
-        let (now_s, mut cached) =
-            ((clock::wall_ms() / 1000).min(DATE_S_MAX), self.date.borrow_mut());
+        let now_s = (clock::wall_ms() / 1000).min(DATE_S_MAX);
+        let mut cached = self.date.borrow_mut();
         cached.take_if(|(time_s, _)| *time_s != now_s);
         let format = || {
             let text = httpdate::fmt_http_date(UNIX_EPOCH + Duration::from_secs(now_s));

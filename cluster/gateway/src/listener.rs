@@ -154,7 +154,8 @@ struct ConnectionGuard<S: Service> {
 impl<S: Service> ConnectionGuard<S> {
     /// Moves the socket to an I/O thread if there are any, and performs the handshake if the listener has TLS.
     async fn handshake(&self, stream: TcpStream) -> Option<TcpStream> {
-        let (tls, client) = (&self.shared.security.tls, &self.client);
+        let tls = &self.shared.security.tls;
+        let client = &self.client;
         let threads = Rc::clone(&self.shared.io_threads.borrow());
         if !tls.is_enabled(client.listener) {
             return threads.adopt(stream).ok();

@@ -114,7 +114,8 @@ impl MemoryQueues {
         let mut all = clients.all();
         all.sort_by_key(|client| client.stalled_us.get()); // The longest stall comes first.
         for client in all.iter().filter(|client| client.close_reason().is_none()) {
-            let (input, output) = (client.query_bytes.get(), client.output_allocated_bytes.get());
+            let input = client.query_bytes.get();
+            let output = client.output_allocated_bytes.get();
             if needs_input && RETAINED_BUFFER_SIZE <= input {
                 client.wake(); // Memory may have been freed since it joined the queue.
             }

@@ -161,7 +161,8 @@ impl Metrics {
         }
         let per_s = |now: u64, before: u64| now.saturating_sub(before) * 1_000_000 / elapsed_us;
         let commands = self.commands_processed.get();
-        let (in_bytes, out_bytes) = (self.network_in_bytes.get(), self.network_out_bytes.get());
+        let in_bytes = self.network_in_bytes.get();
+        let out_bytes = self.network_out_bytes.get();
         let (in_before, out_before) = self.rate.bytes.get();
         self.rate.commands_per_s.set(per_s(commands, self.rate.commands.get()));
         self.rate.bytes_per_s.set((per_s(in_bytes, in_before), per_s(out_bytes, out_before)));

@@ -38,8 +38,8 @@ pub(crate) fn thread_times(process_id: u32) -> impl Iterator<Item = (String, u64
     let all = std::fs::read_dir(format!("/proc/{process_id}/task")).into_iter().flatten().flatten();
     all.filter_map(move |thread| {
         let stat = std::fs::read_to_string(thread.path().join("stat")).ok()?;
-        let ((id, name), (user_us, system_us)) =
-            (stat.rsplit_once(')')?.0.split_once(" (")?, cpu_us(&stat));
+        let (id, name) = stat.rsplit_once(')')?.0.split_once(" (")?;
+        let (user_us, system_us) = cpu_us(&stat);
         let is_main = id.parse() == Ok(process_id);
         let prefixes = [evenkeel_runtime::IO_THREAD_PREFIX, evenkeel_runtime::MEMBER_THREAD_PREFIX];
         (is_main || prefixes.iter().any(|prefix| name.starts_with(prefix)))

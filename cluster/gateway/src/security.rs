@@ -159,7 +159,8 @@ impl Security {
         secret: &[u8],
     ) -> Result<Rc<Login>, Denial> {
         let subject = Subject { client, front_end, login: None };
-        let (address, now_us) = (client.source.borrow().clone(), clock::monotonic_us());
+        let address = client.source.borrow().clone();
+        let now_us = clock::monotonic_us();
         let address = address.unwrap_or_default();
         // An application may pass the contents of a file unchanged.
         let secret = secret.strip_prefix("\u{feff}".as_bytes()).unwrap_or(secret).trim_ascii();

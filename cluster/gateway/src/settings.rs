@@ -140,7 +140,8 @@ static ROWS: &[Row] = &[
         "client-output-buffer-limit",
         |settings, _| {
             let limits = &settings.limits;
-            let (hard, soft) = (limits.output_size_max, limits.output_size_high);
+            let hard = limits.output_size_max;
+            let soft = limits.output_size_high;
             let seconds = limits.output_stall_max.as_secs();
             format!("normal {hard} {soft} {seconds} slave 0 0 0 pubsub 0 0 0")
         },

@@ -148,7 +148,8 @@ impl<S: Service> Shared<S> {
 
     /// Collects the read-only values that `CONFIG GET` reports.
     pub(crate) fn environment(&self) -> Environment {
-        let (status, keyspaces) = (self.service.status(), self.service.keyspaces());
+        let status = self.service.status();
+        let keyspaces = self.service.keyspaces();
         Environment {
             listen: self.listen,
             memory_max: KeyspaceInfo::total_budget(&keyspaces),

@@ -110,7 +110,8 @@ impl Connection {
 
     async fn execute(&self, request: Request) -> api::Result<Response> {
         let Request { method, keyspace, consistency } = request;
-        let (security, keyspace) = (&self.shared.security, keyspace.as_str());
+        let security = &self.shared.security;
+        let keyspace = keyspace.as_str();
         let caller = Caller::of_connection(&self.shared, &self.client, FrontEnd::Thrift)
             .with_consistency(consistency);
         Ok(match method {
@@ -243,7 +244,8 @@ impl Connection {
         reservation.add(bytes.len());
         for chunk in bytes.chunks(WRITE_SIZE_MAX) {
             self.writer.write_all(chunk).await.map_err(|_| End::Closed)?;
-            let (size, now_us) = (chunk.len() as u64, clock::monotonic_us().max(1));
+            let size = chunk.len() as u64;
+            let now_us = clock::monotonic_us().max(1);
             self.shared.metrics.network_out_bytes.add(size);
             self.client.out_bytes.set(self.client.out_bytes.get() + size);
             self.client.stalled_us.set(now_us);

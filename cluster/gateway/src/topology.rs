@@ -121,7 +121,8 @@ fn node_line(topology: &Topology, ranges: &[SlotRange], index: usize, hosts: &Ho
         if member.connected { "connected" } else { "disconnected" },
     );
     for range in ranges.iter().filter(|range| range.primary == index) {
-        let (first, last) = (range.slots.start, range.slots.end - 1);
+        let first = range.slots.start;
+        let last = range.slots.end - 1;
         let _infallible =
             if first == last { write!(line, " {first}") } else { write!(line, " {first}-{last}") };
     }

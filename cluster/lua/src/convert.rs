@@ -31,7 +31,8 @@ pub(crate) fn to_command(
     if words.len() == 0 {
         return Ok(Err("ERR Please specify at least one argument for this redis lib call"));
     }
-    let (mut command, mut size) = (Vec::with_capacity(words.len()), 0);
+    let mut command = Vec::with_capacity(words.len());
+    let mut size = 0;
     for word in words {
         let word: Bytes = match word? {
             Value::String(text) => Bytes::copy_from_slice(&text.as_bytes()),

@@ -183,7 +183,8 @@ impl Interpreter {
         seed: u32,
         host: &mut dyn Host,
     ) -> mlua::Result<Reply> {
-        let (lua, used_before) = (&self.lua, self.lua.used_memory());
+        let lua = &self.lua;
+        let used_before = self.lua.used_memory();
         let [keys, values] =
             inputs.map(|it| lua.create_sequence_from(it.iter().map(mlua::LuaString::wrap)));
         let arguments = (script, keys?, values?, seed);

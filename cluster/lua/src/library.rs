@@ -62,7 +62,8 @@ fn append(output: &mut Vec<u8>, bytes: &[u8]) -> Result<()> {
 
 /// Returns the number of keys and the highest one, if all keys are positive integers.
 fn array_shape(table: &Table) -> Result<Option<(usize, usize)>> {
-    let (mut count, mut highest) = (0, 0);
+    let mut count = 0;
+    let mut highest = 0;
     for pair in table.pairs::<Value, Value>() {
         charge(1)?;
         let Value::Integer(index @ 1..) = pair?.0 else { return Ok(None) };
@@ -120,7 +121,8 @@ fn bit(lua: &Lua) -> Result<Table> {
     binary("rol", u32::rotate_left)?;
     binary("ror", u32::rotate_right)?;
     all.add("tohex", move |_, (number, width): (f64, Option<f64>)| {
-        let (digits, width) = (format!("{:08x}", bits(number)), width.map_or(8, bits) as i32);
+        let digits = format!("{:08x}", bits(number));
+        let width = width.map_or(8, bits) as i32;
         let digits = &digits[8 - width.unsigned_abs().min(8) as usize..];
         Ok(if width < 0 { digits.to_uppercase() } else { digits.to_owned() })
     })?;

@@ -41,7 +41,8 @@ impl Source {
     pub fn new(text: &[u8]) -> Result<Source, String> {
         check_limits(text)?;
         let is_read_only = has_no_writes(&String::from_utf8_lossy(split_shebang(text).0))?;
-        let (digest, text) = (sha1_hex(text).into(), Bytes::copy_from_slice(text));
+        let digest = sha1_hex(text).into();
+        let text = Bytes::copy_from_slice(text);
         Ok(Source { text, digest, is_read_only })
     }
 
@@ -95,7 +96,8 @@ fn split_shebang(text: &[u8]) -> (&[u8], &[u8]) {
 }
 
 fn has_no_writes(shebang: &str) -> Result<bool, String> {
-    let (mut words, mut found) = (shebang.split_whitespace(), false);
+    let mut words = shebang.split_whitespace();
+    let mut found = false;
     if let Some(engine) = words.next().filter(|engine| *engine != "#!lua") {
         return Err(format!("ERR Unexpected engine in script shebang: {engine:.64}"));
     }

@@ -139,7 +139,8 @@ fn patterns_match_as_in_lua() {
         "a", "b", ".", "%a", "%D", "[ab]", "[^a-b]", "[]%d-]", "(a*)", "(.-)", "()", "%bab",
         "%f[%w]", "*", "+", "-", "?", "^", "$", "(.)%1",
     ];
-    let (lua, mut state) = (mlua::Lua::new(), 1u64);
+    let lua = mlua::Lua::new();
+    let mut state = 1u64;
     let mut draw = |from: &[&str], count: usize| -> String {
         let mut next = || {
             state = state * 48271 % 0x7fff_ffff;

@@ -117,11 +117,13 @@ impl Leases {
         bytes_max: u64,
         counters: &LeaseCounters,
     ) -> Reply {
-        let (key, options) = (key_of(command), LeaseOptions::of(command));
+        let key = key_of(command);
+        let options = LeaseOptions::of(command);
         if needs_fill && self.last_number == 0 {
             (self.secret, self.last_number) = (runtime::random_u64(), 1);
         }
-        let (mut token, mut ticket) = (None, None);
+        let mut token = None;
+        let mut ticket = None;
         let arrival = options.ticket.and_then(|ticket| self.number_in(key, ticket));
         let lease = if needs_fill { self.lease_of(key) } else { None };
         let state = if !needs_fill {
@@ -176,7 +178,8 @@ impl Leases {
     ) {
         Probe::FillRefused.reach();
         count(&counters.refused);
-        let (key, value) = (key_of(command), command.arguments.get(3).unwrap_or_default());
+        let key = key_of(command);
+        let value = command.arguments.get(3).unwrap_or_default();
         let is_awaited = self.state_of(key).is_some_and(|it| monotonic_us() < it.awaited_until_us);
         if let Some(number) = self.number_of_token(command)
             && is_awaited

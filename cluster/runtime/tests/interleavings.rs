@@ -29,7 +29,9 @@ impl Wake for Scheduled {
 
 /// Polls each of two tasks only when its own waker was called.
 fn run(task: impl Future<Output = ()>, queues: impl Fn(&Context<'_>) -> Poll<()>) {
-    let (notify, mut task, mut is_done) = (Arc::new(Notify::new()), pin!(task), false);
+    let notify = Arc::new(Notify::new());
+    let mut task = pin!(task);
+    let mut is_done = false;
     let tasks = [(); 2].map(|()| Arc::new(Scheduled(true.into(), Arc::clone(&notify))));
     let wakers = tasks.clone().map(Waker::from);
     loop {
@@ -53,7 +55,8 @@ fn check(
     model.preemption_bound = Some(3);
     model.check(move || {
         let queues = Arc::<Queues>::default();
-        let ((pipe, reader, writer), other) = (Pipe::open(&queues), Arc::clone(&queues));
+        let (pipe, reader, writer) = Pipe::open(&queues);
+        let other = Arc::clone(&queues);
         let thread =
             loom::thread::spawn(move || run(on_io_thread(&pipe), |it| other.poll_on_io_thread(it)));
         run(on_node(reader, writer), |it| queues.poll_on_node(it));
@@ -95,7 +98,8 @@ fn output_is_complete_before_the_end() {
             writer.shutdown();
         },
         async |pipe| {
-            let (mut sent, mut chunk) = (Vec::new(), Vec::new());
+            let mut sent = Vec::new();
+            let mut chunk = Vec::new();
             until(|context| {
                 loop {
                     let demand = pipe.exchange(context, &mut chunk);

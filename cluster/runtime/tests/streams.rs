@@ -16,7 +16,8 @@ const MOMENT: Duration = Duration::from_millis(100);
 
 fn tls() -> (Acceptor, Connector) {
     let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
-    let (chain, key) = (made.cert.pem(), made.signing_key.serialize_pem());
+    let chain = made.cert.pem();
+    let key = made.signing_key.serialize_pem();
     let identity = Identity::from_pem(chain.as_bytes(), key.as_bytes()).unwrap();
     (
         Acceptor::new(&identity, ClientAuth::Off, &[]),
@@ -78,7 +79,8 @@ fn halves_pass_all_bytes_and_end_separately() {
             writer.write_all(&read_to_end(&mut reader).await).await.unwrap();
             reader
         });
-        let (sent, mut received) = (pattern(3_000_000), Vec::new());
+        let sent = pattern(3_000_000);
+        let mut received = Vec::new();
         client.write_all(&sent).await.unwrap();
         client.shutdown().await.unwrap();
         client.read_to_end(&mut received).await.unwrap();
@@ -103,8 +105,8 @@ fn a_whole_stream_reads_and_writes_at_once() {
 #[test]
 fn read_is_limited_to_spare_capacity() {
     on_every_transport(async |server, client| {
-        let ((mut reader, _writer), (_reader, mut writer)) =
-            (server.into_split(), client.into_split());
+        let (mut reader, _writer) = server.into_split();
+        let (_reader, mut writer) = client.into_split();
         writer.write_all(&[7; 100]).await.unwrap();
         let mut buffer = BytesMut::with_capacity(10);
         assert_eq!((reader.read(&mut buffer).await.unwrap(), buffer.capacity()), (10, 10));
@@ -116,8 +118,9 @@ fn a_side_that_does_not_read_stops_the_writer_and_its_end_fails_the_write() {
     for server_writes in [false, true] {
         on_every_transport(async |server, client| {
             let (writing, idle) = if server_writes { (server, client) } else { (client, server) };
-            let ((_reader, mut writer), bytes, mut count) =
-                (writing.into_split(), vec![0; 8192], 0);
+            let (_reader, mut writer) = writing.into_split();
+            let bytes = vec![0; 8192];
+            let mut count = 0;
             while let Ok(result) = timeout(MOMENT, writer.write_all(&bytes)).await {
                 count += 1;
                 assert!(result.is_ok() && count < 16_384, "{count} writes");
@@ -147,7 +150,8 @@ fn completed_writes_reach_a_slow_client_after_a_drop() {
 #[test]
 fn a_drop_during_a_stalled_write_closes_the_socket() {
     on_every_transport(async |server, client| {
-        let ((reader, mut writer), bytes) = (server.into_split(), vec![0; 8192]);
+        let (reader, mut writer) = server.into_split();
+        let bytes = vec![0; 8192];
         while timeout(MOMENT, writer.write_all(&bytes)).await.is_ok() {}
         drop((reader, writer));
         let (_reader, mut writer) = client.into_split();

@@ -143,7 +143,8 @@ fn a_truncated_batch_is_rejected_or_has_fewer_operations() {
 
 #[test]
 fn operation_size_max_avoids_reallocation() {
-    let (key, value) = ([1; 300], [2; 70_000]);
+    let key = [1; 300];
+    let value = [2; 70_000];
     let size = operation_size_max(key.len(), value.len());
     let mut builder = BatchBuilder::with_capacity(b"context", size);
     let capacity = builder.bytes.capacity();

@@ -42,7 +42,9 @@ impl Headroom {
         }
         let segment = engine.segment_size();
         // One pass, because this runs for every write.
-        let (mut live, mut change_bytes, mut bucket_bytes_max) = (Live::default(), 0, 0);
+        let mut live = Live::default();
+        let mut change_bytes = 0;
+        let mut bucket_bytes_max = 0;
         store.for_each_store(&mut |store| {
             live.add(store.live_total());
             change_bytes += store.change_bytes();

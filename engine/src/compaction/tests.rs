@@ -10,7 +10,11 @@ fn candidate(segment: u32, live: u64, age: u64) -> Candidate {
 }
 
 fn state(used: u64, live: u64, headroom: u64) -> LogState {
-    let (segment_size, stale, replay, changed, changed_bytes) = (SIZE, 0, 0, 0, 0);
+    let segment_size = SIZE;
+    let stale = 0;
+    let replay = 0;
+    let changed = 0;
+    let changed_bytes = 0;
     LogState {
         segment_size,
         pacing_unit: SIZE,

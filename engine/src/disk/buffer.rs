@@ -48,7 +48,8 @@ impl Buffer {
     /// Returns a copy that is extended to `size` bytes with zeros.
     pub(crate) fn padded(&self, size: usize) -> Buffer {
         assert!(self.size <= size, "padding does not shorten a buffer");
-        let (mut padded, used) = (Buffer::zeroed(size), self.zeros_from());
+        let mut padded = Buffer::zeroed(size);
+        let used = self.zeros_from();
         padded.front(used).copy_from_slice(&self[..used]);
         padded
     }

@@ -188,8 +188,8 @@ impl Directory {
 
     /// Renames an area and keeps its open handle.
     pub(super) fn rename(&self, area: Area, to: Area) -> io::Result<()> {
-        let (from_path, to_path) =
-            (self.path.join(AreaName(area).to_string()), self.path.join(AreaName(to).to_string()));
+        let from_path = self.path.join(AreaName(area).to_string());
+        let to_path = self.path.join(AreaName(to).to_string());
         if to_path.try_exists()? {
             return Err(io::Error::new(io::ErrorKind::AlreadyExists, "the file already exists"));
         }

@@ -419,7 +419,8 @@ impl State {
             return Err(io::ErrorKind::StorageFull.into());
         }
         let zeros = vec![0; size as usize];
-        let (written, durable) = (zeros.clone(), zeros.clone());
+        let written = zeros.clone();
+        let durable = zeros.clone();
         let content = Content { written, durable, before: zeros, ..Content::default() };
         self.areas.insert(area, content);
         Ok(())

@@ -38,13 +38,15 @@ pub struct PoolDisk {
 
 impl PoolDisk {
     pub(super) fn start(directory: Directory) -> io::Result<PoolDisk> {
-        let (directory, outbox) = (Arc::new(directory), Arc::new(Outbox::new()));
+        let directory = Arc::new(directory);
+        let outbox = Arc::new(Outbox::new());
         let mut threads = Vec::new();
         let mut queue = |name: &str, count: usize| -> io::Result<Queue> {
             let (sender, receiver) = channel();
             let receiver = Arc::new(Mutex::new(receiver));
             for _ in 0..count {
-                let (directory, outbox) = (directory.clone(), outbox.clone());
+                let directory = directory.clone();
+                let outbox = outbox.clone();
                 let receiver = receiver.clone();
                 let work = move || work(&receiver, &directory, &outbox);
                 threads.push(thread::Builder::new().name(name.to_owned()).spawn(work)?);

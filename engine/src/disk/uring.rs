@@ -125,7 +125,8 @@ impl UringDisk {
         work: impl FnOnce(&Directory) -> io::Result<()> + Send + 'static,
     ) {
         self.directory_threads.retain(|handle| !handle.is_finished());
-        let (directory, shared) = (self.directory.clone(), self.shared.clone());
+        let directory = self.directory.clone();
+        let shared = self.shared.clone();
         let make = move || {
             let result = work(&directory);
             shared.outbox.push(Completion { ticket, result, buffer: None });

@@ -66,7 +66,8 @@ impl Flash {
         let Some((&segment, state)) = closed.min_by_key(|(_, state)| state.generation) else {
             return;
         };
-        let (generation, end) = (state.generation, state.end);
+        let generation = state.generation;
+        let end = state.end;
         self.eviction = Some(Eviction {
             segment,
             generation,
@@ -88,7 +89,8 @@ impl Flash {
         if eviction.is_reading {
             return;
         }
-        let (segment, (page, count)) = (eviction.segment, eviction.next);
+        let segment = eviction.segment;
+        let (page, count) = eviction.next;
         if page < eviction.end && 0 < self.segment_states[&segment].keys {
             eviction.is_reading = true;
             let count = count.min(eviction.end - page);
@@ -110,7 +112,8 @@ impl Flash {
         let Some(mut eviction) = self.eviction.take() else { return };
         eviction.is_reading = false;
         let (page, count) = eviction.next;
-        let (tier_id, generation) = (self.writer.tier_id, eviction.generation);
+        let tier_id = self.writer.tier_id;
+        let generation = eviction.generation;
         let key = self.segment_states[&eviction.segment].key.clone();
         let address = Address { tier_id, generation, page };
         let stream = match (&completion.result, &completion.buffer) {

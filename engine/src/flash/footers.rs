@@ -64,7 +64,8 @@ impl Footers {
 
     fn put(&mut self, number: u64, width: u32) {
         assert!(number >> width == 0, "the value fits its field");
-        let (at, shifted) = (self.bit_count / 8, number << (self.bit_count % 8));
+        let at = self.bit_count / 8;
+        let shifted = number << (self.bit_count % 8);
         self.bit_count += width as usize;
         self.bytes.resize(self.bit_count.div_ceil(8), 0);
         for (byte, bits) in self.bytes[at..].iter_mut().zip(shifted.to_le_bytes()) {
@@ -76,9 +77,11 @@ impl Footers {
 /// Decodes all complete footers. Accepts any bytes, so the resulting page numbers may be out of
 /// range.
 pub(super) fn read(bytes: &[u8]) -> impl Iterator<Item = Footer> {
-    let (mut at, mut last_page) = (0, 0);
+    let mut at = 0;
+    let mut last_page = 0;
     let mut take = move |width: u32| {
-        let (first, end) = (at, at + width as usize);
+        let first = at;
+        let end = at + width as usize;
         at = end;
         let bytes = bytes.get(first / 8..end.div_ceil(8))?;
         let number = bytes.iter().rfold(0, |number, byte| number << 8 | u64::from(*byte));

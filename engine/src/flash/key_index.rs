@@ -231,7 +231,9 @@ impl KeyIndex {
         fingerprint: Fingerprint,
         location: ItemLocation,
     ) -> Option<ItemLocation> {
-        let (run, tag, new) = (fingerprint.run(), fingerprint.tag(), location.address(fingerprint));
+        let run = fingerprint.run();
+        let tag = fingerprint.tag();
+        let new = location.address(fingerprint);
         let old = self.address(fingerprint);
         match old {
             Some(old) => {

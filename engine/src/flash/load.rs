@@ -224,13 +224,15 @@ impl Flash {
         generation: u32,
         directory: Option<&DirectoryKey>,
     ) -> Option<(u32, Vec<u8>)> {
-        let (tier_id, page) = (self.writer.tier_id, self.writer.page_count - 1);
+        let tier_id = self.writer.tier_id;
+        let page = self.writer.page_count - 1;
         let area = Area::Segment(segment.into());
         let offset = u64::from(page) * BLOCK_SIZE as u64;
         let last = self.disk_io.read(area, offset, BLOCK_SIZE).await;
         let label =
             Label::read(&last, tier_id, page).filter(|last| last.generation == generation)?;
-        let (end, footers_size) = (label.footers.0, label.footers.1 as usize);
+        let end = label.footers.0;
+        let footers_size = label.footers.1 as usize;
         let key = directory.map(|directory| directory.data_key(PAGES, &label.salt));
         let pages = footers_size.div_ceil(PAYLOAD_SIZE).max(1);
         if page < end.saturating_add(pages as u32) {
@@ -256,15 +258,17 @@ impl Flash {
         segment: u16,
         generation: u32,
     ) -> Result<(u32, Vec<u8>), Damaged> {
-        let (tier_id, key) = (self.writer.tier_id, self.segment_states[&segment].key.clone());
-        let (mask, page_count) = (self.options.hash_mask, self.writer.page_count);
+        let tier_id = self.writer.tier_id;
+        let key = self.segment_states[&segment].key.clone();
+        let mask = self.options.hash_mask;
+        let page_count = self.writer.page_count;
         let mut found: Vec<Footer> = Vec::new();
         let mut next: Range<u32> = 1..page_count.min(1 + PIECE_PAGES as u32);
         let mut end = 1;
         while !next.is_empty() {
             let address = Address { tier_id, generation, page: next.start };
-            let (offset, size) =
-                (u64::from(next.start) * BLOCK_SIZE as u64, next.len() * BLOCK_SIZE);
+            let offset = u64::from(next.start) * BLOCK_SIZE as u64;
+            let size = next.len() * BLOCK_SIZE;
             let pages = self.disk_io.read(Area::Segment(segment.into()), offset, size).await;
             let stream = Stream::read(&pages, address, key.as_deref());
             // A page with an incomplete item is read a second time. If that read fails, keep the

@@ -36,7 +36,9 @@ pub(super) async fn take(disk: Box<dyn Disk>, options: Options) -> Result<Taken,
     let areas = disk_io.disk.areas();
     let mut areas =
         areas.map_err(|error| EngineError::disk("list the directory of", Area::Super, error))?;
-    let (mut found, mut refused, mut is_encrypted) = (None, None, false);
+    let mut found = None;
+    let mut refused = None;
+    let mut is_encrypted = false;
     if areas.contains(&(Area::Super, BLOCK_SIZE as u64)) {
         let block = disk_io.read(Area::Super, 0, BLOCK_SIZE).await;
         let superblock = Superblock::decode(&block);
@@ -75,7 +77,8 @@ pub async fn discard(disk: Box<dyn Disk>) -> Result<(), EngineError> {
     let areas =
         areas.map_err(|error| EngineError::disk("list the directory of", Area::Super, error))?;
     if areas.contains(&(Area::Super, BLOCK_SIZE as u64)) {
-        let (area, buffer) = (Area::Super, Buffer::zeroed(BLOCK_SIZE));
+        let area = Area::Super;
+        let buffer = Buffer::zeroed(BLOCK_SIZE);
         // Ignore errors: a full copy-on-write file system fails here and would keep the old block
         // anyway.
         let _ignored = disk_io.run(Operation::Commit { area, offset: 0, buffer }).await;
@@ -106,7 +109,8 @@ async fn invalidate_superblock(disk_io: &mut DiskIo, options: &Options) -> Resul
     let Options { ring: tier_id, boot, segment_size, .. } = *options;
     let invalid =
         Superblock { validity: Validity::Invalid, tier_id, boot, segment_size, wrap: None };
-    let (area, buffer) = (Area::Super, invalid.encode());
+    let area = Area::Super;
+    let buffer = invalid.encode();
     match disk_io.run(Operation::Commit { area, offset: 0, buffer }).await.result {
         Ok(()) => Ok(()),
         Err(_) => remove(disk_io, area).await,
@@ -292,7 +296,8 @@ impl Flash {
             }
         }
         self.superblock.validity = Validity::Clean;
-        let (area, buffer) = (Area::Super, self.superblock.encode());
+        let area = Area::Super;
+        let buffer = self.superblock.encode();
         let committed = self.disk_io.run(Operation::Commit { area, offset: 0, buffer }).await;
         if let Err(error) = committed.result {
             tracing::warn!(%error, "cannot mark the cache's disk tier clean; a reboot will discard it");

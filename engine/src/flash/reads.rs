@@ -69,7 +69,8 @@ impl Outcome {
             let Search::Found(item) = stream.find_last_key(page, is_match) else {
                 return Outcome::Damaged;
             };
-            let (value, expires_at_ms) = (Bytes::copy_from_slice(item.key), item.expires_at_ms);
+            let value = Bytes::copy_from_slice(item.key);
+            let expires_at_ms = item.expires_at_ms;
             return Outcome::Key(Found { value, expires_at_ms }, item.value_type);
         };
         match stream.find_last(page, span, is_match) {

@@ -141,7 +141,8 @@ impl Stream {
 
     /// Adds an item. Returns its first page and the number of pages that it spans.
     pub(super) fn push(&mut self, item: &Item<'_>) -> (u32, usize) {
-        let (page, start) = (self.next_page(), self.bytes.len());
+        let page = self.next_page();
+        let start = self.bytes.len();
         item.write(&mut self.bytes);
         self.firsts.resize(self.bytes.len().div_ceil(PAYLOAD_SIZE), NONE);
         let first = &mut self.firsts[start / PAYLOAD_SIZE];
@@ -195,7 +196,8 @@ impl Stream {
     ) -> Search<'_> {
         let index = page.wrapping_sub(self.page) as usize;
         let Some(&first) = self.firsts.get(index) else { return Search::Broken };
-        let (mut at, end) = (index * PAYLOAD_SIZE + usize::from(first), (index + 1) * PAYLOAD_SIZE);
+        let mut at = index * PAYLOAD_SIZE + usize::from(first);
+        let end = (index + 1) * PAYLOAD_SIZE;
         let mut last = Search::Absent;
         while first != NONE && at < end {
             match self.next(at) {
@@ -222,7 +224,8 @@ impl Stream {
     ) -> Search<'_> {
         let index = page.wrapping_sub(self.page) as usize;
         let Some(&first) = self.firsts.get(index) else { return Search::Broken };
-        let (mut at, end) = (index * PAYLOAD_SIZE + usize::from(first), (index + 1) * PAYLOAD_SIZE);
+        let mut at = index * PAYLOAD_SIZE + usize::from(first);
+        let end = (index + 1) * PAYLOAD_SIZE;
         let mut last = Search::Absent;
         while at < end
             && let Some(mut rest @ [1..=u8::MAX, ..]) = self.bytes.get(at..)
@@ -243,8 +246,8 @@ impl Stream {
     pub(super) fn walk(&self, mut take: impl FnMut(u32, usize, &Item<'_>)) -> u32 {
         for (index, &first) in self.firsts.iter().enumerate().filter(|(_, first)| **first != NONE) {
             let page = self.page + index as u32;
-            let (mut at, end) =
-                (index * PAYLOAD_SIZE + usize::from(first), (index + 1) * PAYLOAD_SIZE);
+            let mut at = index * PAYLOAD_SIZE + usize::from(first);
+            let end = (index + 1) * PAYLOAD_SIZE;
             while at < end {
                 match self.next(at) {
                     Next::Item(item, next) => {

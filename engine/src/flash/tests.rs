@@ -59,8 +59,8 @@ fn items_are_found_from_the_page_in_which_they_begin() {
     let mut stream = Stream::at(1);
     let mut pages = BTreeMap::new();
     for number in 0_u64..300 {
-        let (key, value) =
-            (number.to_le_bytes(), vec![number as u8; (number * 37 % 9_000) as usize]);
+        let key = number.to_le_bytes();
+        let value = vec![number as u8; (number * 37 % 9_000) as usize];
         let item = Item {
             value_type: ValueType::from_byte(3),
             key: &key,

@@ -178,7 +178,8 @@ impl Flash {
         self.state = State::Valid;
         self.superblock.validity = Validity::Open;
         self.busy.is_marking_valid = true;
-        let (area, buffer) = (Area::Super, self.superblock.encode());
+        let area = Area::Super;
+        let buffer = self.superblock.encode();
         self.submit(Operation::Write { area, offset: 0, buffer }, Purpose::MarkValid);
     }
 

@@ -16,7 +16,9 @@ use crate::record::{Record, RecordKind};
 const ADDRESS: DiskAddress = DiskAddress { incarnation: 2, segment: 3, offset: 4096 };
 
 fn sample() -> Record<'static> {
-    let (kind, stream, stamp) = (RecordKind::Entry, 300, [7, 1]);
+    let kind = RecordKind::Entry;
+    let stream = 300;
+    let stamp = [7, 1];
     Record { kind, stream, position: 9, stamp, commit: 8, payload: b"payload" }
 }
 
@@ -205,7 +207,8 @@ fn compressed_and_encrypted_record_encoding_matches_the_format_table() {
     assert_eq!(bytes[4..15], *b"\x41\x00\xac\x02\x09\x07\x01\x08\x0d\xac\x02");
     // LZ4: one literal, a long match at distance 1, then the trailing literals.
     assert_eq!(bytes[15..], *b"\x1f\x07\x01\x00\xff\x13\x60\x07\x07\x07\x07\x07\x07");
-    let (size, mut sealed) = (bytes.len(), Vec::new());
+    let size = bytes.len();
+    let mut sealed = Vec::new();
     record::encode(&record, 0, ADDRESS, &mut encrypting(true), &mut sealed);
     assert_eq!(sealed.len(), size + 16);
     assert_eq!(sealed[4..15], *b"\xc1\x00\xac\x02\x09\x07\x01\x08\x0d\xac\x02");

@@ -23,14 +23,16 @@ fn bug_needs_separate_flush() -> bool {
 
 impl Engine {
     pub(super) fn start_group(&mut self, kind: StreamKind, segment: u32) {
-        let (durable, is_urgent) = (self.log.durable, self.checkpoint.is_some() || self.closing);
+        let durable = self.log.durable;
+        let is_urgent = self.checkpoint.is_some() || self.closing;
         let stream = self.stream(kind);
         let is_due =
             kind == StreamKind::Main || stream.write_buffer.is_worth_writing() || is_urgent;
         if !is_due || stream.group.is_some() || !self.segments.exists(segment) {
             return;
         }
-        let (recycled, end_max) = (self.segments.is_recycled(segment), self.end_max(kind, segment));
+        let recycled = self.segments.is_recycled(segment);
+        let end_max = self.end_max(kind, segment);
         self.groups += 1;
         let number = self.groups;
         let mut writes = std::mem::take(&mut self.writes);

@@ -67,7 +67,8 @@ impl DiskIo {
     }
 
     async fn completion(&mut self, ticket: Ticket) -> Completion {
-        let (mut completions, mut found) = (Vec::new(), None);
+        let mut completions = Vec::new();
+        let mut found = None;
         poll_fn(|context| {
             while self.disk.poll(context, &mut completions).is_ready() {
                 for completion in completions.drain(..) {
@@ -235,7 +236,8 @@ impl DiskIo {
 
     /// Waits for these reads and returns the buffers of those that succeeded.
     async fn wait_for_reads(&mut self, tickets: &[Ticket]) -> BTreeMap<Ticket, Buffer> {
-        let (mut buffers, mut left) = (BTreeMap::new(), tickets.len());
+        let mut buffers = BTreeMap::new();
+        let mut left = tickets.len();
         let mut completions = Vec::new();
         poll_fn(|context| {
             while 0 < left {

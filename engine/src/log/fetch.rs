@@ -30,7 +30,8 @@ impl BlockRange {
     /// Returns the blocks that hold a record.
     pub(super) fn of(location: Location) -> BlockRange {
         let block = BLOCK_SIZE as u64;
-        let (start, size) = (u64::from(location.offset), u64::from(location.size));
+        let start = u64::from(location.offset);
+        let size = u64::from(location.size);
         let end = (start + size).next_multiple_of(block);
         BlockRange { segment: location.segment, start: start / block * block, end }
     }
@@ -140,7 +141,8 @@ mod tests {
         let fetched = finish(end(&mut disk_io, fetch));
         assert_eq!(disk.completed() - before, 3, "distant records are not coalesced");
         for Location { offset, size, .. } in wanted {
-            let (start, end) = (offset as usize, (offset + size) as usize);
+            let start = offset as usize;
+            let end = (offset + size) as usize;
             for location in wanted.iter().filter(|location| location.offset == offset) {
                 assert_eq!(
                     fetched.bytes(*location).as_deref(),

@@ -44,7 +44,8 @@ impl Engine {
 
     /// Returns whether the mark must be advanced.
     pub(super) fn wants_high_water(&self) -> bool {
-        let ([high_water, _], write_buffer) = (self.high_water_marks, &self.log.write_buffer);
+        let [high_water, _] = self.high_water_marks;
+        let write_buffer = &self.log.write_buffer;
         let Cursor { segment, offset, .. } = write_buffer.cursor();
         let is_near = !high_water.covers(segment, offset + write_buffer.chunk_size_max() as u64);
         is_near && !write_buffer.is_idle() || high_water.frontier < self.segments.frontier()

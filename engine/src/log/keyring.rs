@@ -38,7 +38,8 @@ impl Keyring {
             (None, Some(_)) => return Err(EngineError::KeyUnexpected),
             (Some(wrap), Some(Encryption { root, .. })) => {
                 let key = root.unwrap(wrap, &superblock.identity);
-                let (wanted, given) = (wrap.root, root.id());
+                let wanted = wrap.root;
+                let given = root.id();
                 Some(key.ok_or(EngineError::KeyWrong { wanted, given })?)
             }
         };

@@ -85,7 +85,8 @@ pub(super) async fn write_superblock(
     superblock: &mut Superblock,
 ) -> Result<(), EngineError> {
     superblock.generation += 1;
-    let (offset, buffer) = (superblock.offset(), superblock.encode());
+    let offset = superblock.offset();
+    let buffer = superblock.encode();
     disk_io.write(Area::Super, offset, buffer).await?;
     disk_io.flush(Area::Super).await
 }
@@ -148,7 +149,8 @@ fn block_aligned(segments: &[(u32, u64)]) -> impl Iterator<Item = (u32, u64)> {
 /// content would look like corruption.
 async fn wipe_spares(disk_io: &mut DiskIo, recovered: &Recovered) -> Result<(), EngineError> {
     for &segment in recovered.unwiped.iter().filter(|segment| recovered.used < **segment) {
-        let (area, buffer) = (Area::Segment(segment), Buffer::zeroed(BLOCK_SIZE));
+        let area = Area::Segment(segment);
+        let buffer = Buffer::zeroed(BLOCK_SIZE);
         match disk_io.run(Operation::Commit { area, offset: 0, buffer }).await.result {
             Err(error) if !is_full(&error) => return Err(EngineError::disk("write", area, error)),
             Ok(()) | Err(_) => (), // On a full disk the engine still opens, to serve reads.
@@ -214,7 +216,8 @@ async fn start_writing(
         superblock.incarnation_start = cursor.sequence + 1;
         // Put the cursor at the end of the last used segment, so that the next record allocates an
         // empty one.
-        let (segment, offset) = (recovered.used, segments.size(recovered.used));
+        let segment = recovered.used;
+        let offset = segments.size(recovered.used);
         cursor = Cursor { segment, offset, ..cursor };
     }
     superblock.durable_upto = superblock.durable_upto.max(cursor.sequence);

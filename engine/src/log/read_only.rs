@@ -46,7 +46,8 @@ impl ReadOnlyLog {
         encryption: Option<Encryption>,
     ) -> Result<ReadOnlyLog, EngineError> {
         let mut disk_io = DiskIo::new(disk);
-        let (mut sizes, mut super_size) = (BTreeMap::new(), None);
+        let mut sizes = BTreeMap::new();
+        let mut super_size = None;
         for (area, size) in areas(&mut disk_io)? {
             match area {
                 Area::Super => super_size = Some(size),
@@ -91,7 +92,8 @@ impl ReadOnlyLog {
 
     /// Returns the payload of the record at `location`, or `None` if it is corrupt or missing.
     pub async fn read(&mut self, location: Location) -> Option<Bytes> {
-        let (segment, target) = (location.segment, ReadTarget::At(location));
+        let segment = location.segment;
+        let target = ReadTarget::At(location);
         let incarnation = *self.incarnations.get(&segment)?;
         let BlockRange { start, end, .. } =
             BlockRange::of(target.span(*self.sizes.get(&segment)?)?);
@@ -107,7 +109,9 @@ impl ReadOnlyLog {
         let mut window = Window::new(&mut self.disk_io);
         for (&segment, &incarnation) in &self.incarnations {
             let key = self.keyring.key(segment, None).map(|key| &**key);
-            let (size, mut offset, mut wanted) = (self.sizes[&segment], 0, BLOCK_SIZE);
+            let size = self.sizes[&segment];
+            let mut offset = 0;
+            let mut wanted = BLOCK_SIZE;
             while offset < size {
                 let bytes = window.at(segment, size, offset, wanted).await;
                 let step = match chunk::examine(bytes, segment, offset as u32) {

@@ -82,7 +82,8 @@ impl ReadTarget {
     ) -> Result<Located, ReadError> {
         let (segment, first) = self.start();
         let decode = |skipped: u32| {
-            let (bytes, offset) = (bytes.get(skipped as usize..).unwrap_or(&[]), first + skipped);
+            let bytes = bytes.get(skipped as usize..).unwrap_or(&[]);
+            let offset = first + skipped;
             record::decode(bytes, DiskAddress { incarnation, segment, offset })
                 .map(|frame| (offset, frame))
         };

@@ -90,7 +90,8 @@ pub(super) fn records_of(
     key: Option<&DataKey>,
     mut each: impl FnMut(&Record<'_>, Location),
 ) {
-    let (mut found, mut start) = (RecordReader::new(header, key), 0);
+    let mut found = RecordReader::new(header, key);
+    let mut start = 0;
     while let Some(next) = found.next(chunk, header, start) {
         each(&next.decoded.record(), next.location);
         start = next.end;

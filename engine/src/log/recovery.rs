@@ -133,7 +133,8 @@ impl<'a> Recovery<'a> {
     ) -> Recovery<'a> {
         let starts = BTreeMap::from([(superblock.incarnation, superblock.incarnation_start)]);
         let start = superblock.start.unwrap_or(Start { segment: 1, offset: 0, sequence: 1 });
-        let (segment, offset) = (start.segment, u64::from(start.offset));
+        let segment = start.segment;
+        let offset = u64::from(start.offset);
         let sequence = start.sequence - 1;
         let cursor = Cursor { segment, offset, number: 0, checksum: 0, sequence };
         let start = Position { segment, offset };
@@ -214,7 +215,8 @@ impl<'a> Recovery<'a> {
         // Leave segment numbers available even if the superblock holds an absurd one.
         let start = self.start.segment.min(u32::MAX / 2);
         let mut used = start - u32::from(self.start.offset == 0);
-        let (mut segments, mut blank) = (Vec::new(), Vec::new());
+        let mut segments = Vec::new();
+        let mut blank = Vec::new();
         for (segment, size) in std::mem::take(&mut self.segments) {
             let beyond =
                 self.superblock.high_water.filter(|high_water| high_water.frontier < segment);
@@ -420,7 +422,8 @@ impl<'a> Recovery<'a> {
         self.replay_chunk(here, segment_size, header).await;
         self.chain = Some(header.address.incarnation);
         (self.bad, self.unexplained) = (None, None);
-        let (sequence, number) = (header.last_sequence, header.number);
+        let sequence = header.last_sequence;
+        let number = header.number;
         let offset = here.offset + size;
         self.cursor = Cursor { segment: here.segment, offset, number, checksum, sequence };
         Next::Chunk(size)

@@ -75,7 +75,8 @@ async fn write_both_at_once(
 ) -> Result<(), EngineError> {
     for _ in 0..2 {
         superblock.generation += 1;
-        let (offset, buffer) = (superblock.offset(), superblock.encode());
+        let offset = superblock.offset();
+        let buffer = superblock.encode();
         disk_io.write(Area::Super, offset, buffer).await?;
     }
     disk_io.flush(Area::Super).await

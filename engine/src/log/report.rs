@@ -231,7 +231,8 @@ impl Engine {
 
     /// Returns the current metrics.
     pub fn status(&self) -> EngineStatus {
-        let (log, cold) = (self.log.write_buffer.counts(), self.cold.write_buffer.counts());
+        let log = self.log.write_buffer.counts();
+        let cold = self.cold.write_buffer.counts();
         EngineStatus {
             incarnation: self.log.write_buffer.writer().incarnation,
             segments: self.segments.count(),

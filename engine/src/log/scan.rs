@@ -175,7 +175,8 @@ impl Scans {
         }
         let scan = self.waiting.pop_front()?;
         self.overtaken = 0;
-        let (area, offset) = (Area::Segment(scan.segment), scan.offset);
+        let area = Area::Segment(scan.segment);
+        let offset = scan.offset;
         let buffer = Buffer::zeroed(scan.size);
         Some((scan, Operation::Read { area, offset, buffer }))
     }
@@ -202,8 +203,11 @@ impl Scans {
             (Ok(()) | Err(_), _) => {
                 let end = scan.offset + scan.size as u64;
                 let next = (end < scan.end).then_some(end);
-                let (segment, offset, chunks) = (scan.segment, scan.offset, Vec::new());
-                let (key, sequences) = (scan.key, None);
+                let segment = scan.segment;
+                let offset = scan.offset;
+                let chunks = Vec::new();
+                let key = scan.key;
+                let sequences = None;
                 let bytes = Buffer::zeroed(scan.size);
                 let piece =
                     Piece { segment, offset, next, damaged: 1, sequences, bytes, chunks, key };
@@ -224,7 +228,9 @@ impl Scans {
 /// of it.
 fn examine(scan: &Scan, bytes: Buffer) -> Result<Piece, usize> {
     let &Scan { segment, end, offset, recycled, ref key, .. } = scan;
-    let (mut chunks, mut damaged, mut at) = (Vec::new(), 0, 0);
+    let mut chunks = Vec::new();
+    let mut damaged = 0;
+    let mut at = 0;
     let mut sequences: Option<(u64, u64)> = None;
     while at < bytes.len() {
         let here = u32::try_from(offset + at as u64).expect("segment offsets fit into 32 bits");

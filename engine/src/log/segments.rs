@@ -317,7 +317,8 @@ impl Segments {
                     && (std::mem::take(&mut self.retry) || !self.is_exhausted))
         {
             preparing.step = Step::Zeroing;
-            let (area, offset) = (Area::Segment(preparing.segment), 0);
+            let area = Area::Segment(preparing.segment);
+            let offset = 0;
             let buffer = Buffer::zeroed(BLOCK_SIZE);
             return Some((preparing.segment, Operation::Commit { area, offset, buffer }));
         }
@@ -506,7 +507,8 @@ impl Segments {
 
     fn new_file(&self, segment: u32) -> Option<Preparation> {
         let may_try = !self.is_exhausted || self.retry;
-        let (size, step) = (self.size_new, Step::Naming);
+        let size = self.size_new;
+        let step = Step::Naming;
         (self.may_grow() && may_try).then_some(Preparation { segment, size, from: None, step })
     }
 

@@ -51,7 +51,8 @@ impl Engine {
         let cursor = write_buffer.cursor();
         let offset = u32::try_from(cursor.offset).expect("segment offsets fit into 32 bits");
         assert!((offset as usize).is_multiple_of(BLOCK_SIZE), "chunks end at blocks");
-        let (sequence, weight) = (Sequence(cursor.sequence + 1), self.replay_weight);
+        let sequence = Sequence(cursor.sequence + 1);
+        let weight = self.replay_weight;
         Mark { segment: cursor.segment, offset, sequence, weight }
     }
 
@@ -149,7 +150,8 @@ impl Engine {
         let take = |free_space: u64, size: u32| {
             // Add the record's share of the chunk overhead. A record cannot span segments.
             let added = (size as usize).min(BLOCK_SIZE + CHUNK_HEADER_SIZE) as u64;
-            let (size, rest) = ((u64::from(size) + added).min(segment), free_space % segment);
+            let size = (u64::from(size) + added).min(segment);
+            let rest = free_space % segment;
             free_space.checked_sub(if size <= rest { size } else { rest + size })
         };
         sizes

@@ -195,7 +195,8 @@ impl Engine {
         self.superblock.high_water = Some(self.next_high_water());
         self.superblock.generation += 1;
         let memory = self.super_buffer.take().unwrap_or_else(|| Buffer::zeroed(BLOCK_SIZE));
-        let (offset, buffer) = (self.superblock.offset(), self.superblock.encode_into(memory));
+        let offset = self.superblock.offset();
+        let buffer = self.superblock.encode_into(memory);
         let write = Operation::Write { area: Area::Super, offset, buffer };
         self.submit(write, Purpose::SuperWrite);
     }

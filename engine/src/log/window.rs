@@ -187,7 +187,8 @@ mod tests {
     /// Returns the result of `first_header` and the number of reads that it took.
     fn probe(disk: &MemoryDisk) -> (SegmentProbe, u64) {
         let mut disk_io = DiskIo::new(Box::new(disk.clone()));
-        let (mut window, before) = (Window::new(&mut disk_io), disk.completed());
+        let mut window = Window::new(&mut disk_io);
+        let before = disk.completed();
         let future = pin!(window.first_header(1, SIZE, true));
         match future.poll(&mut Context::from_waker(Waker::noop())) {
             Poll::Ready(first) => (first, disk.completed() - before),

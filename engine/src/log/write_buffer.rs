@@ -256,7 +256,8 @@ impl WriteBuffer {
             let buffer = self.spares.buffer(header.chunk_size());
             let (buffer, checksum) = chunk::encode(&header, &next.payload, buffer);
             self.cursor.checksum = checksum;
-            let (area, offset) = (Area::Segment(next.address.segment), next.address.offset.into());
+            let area = Area::Segment(next.address.segment);
+            let offset = next.address.offset.into();
             writes.push(Operation::Write { area, offset, buffer });
             self.written.push(Written { address: next.address, payload: next.payload, last });
         }

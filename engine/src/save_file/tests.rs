@@ -68,7 +68,8 @@ fn a_file_with_another_stamp_is_refused() {
 
 #[test]
 fn an_encrypted_file_needs_its_key_and_a_node_with_a_key_reads_no_other() {
-    let (plain, sealed) = (write(None, false), write(Some(&encryption(1)), false));
+    let plain = write(None, false);
+    let sealed = write(Some(&encryption(1)), false);
     let has_secret = |file: &[u8]| file.windows(6).any(|it| it == b"secret");
     assert!(has_secret(&plain) && !has_secret(&sealed));
     assert!(read(&sealed, STAMP, None).0.is_empty());

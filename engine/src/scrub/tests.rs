@@ -10,7 +10,8 @@ use crate::{Checkpoint, Event, Identity, Options};
 const SLOTS: Range<u16> = 0..64;
 
 fn store() -> Store {
-    let (tier, eviction) = (Tier::BackedByLog, Eviction::Fifo);
+    let tier = Tier::BackedByLog;
+    let eviction = Eviction::Fifo;
     let mut store =
         Store::new(StoreOptions { tier, memory_bytes_max: 0, eviction, slot_of: |_| 0 });
     store.track_changes(&[SLOTS]);
@@ -55,9 +56,12 @@ fn pages_of_a_partly_written_base_are_checked() {
 /// lost.
 #[test]
 fn lost_keys_are_listed_in_batches() {
-    let (mut store, pointer) = (store(), Location { segment: 3, offset: 0, size: 64 });
+    let mut store = store();
+    let pointer = Location { segment: 3, offset: 0, size: 64 };
     (0..10).for_each(|key| store.put_pointer(0, &[key], 0, 1, 0, (pointer, 0)));
-    let (mut next, mut steps, mut keys) = (Some(Rank::default()), Vec::new(), BTreeSet::new());
+    let mut next = Some(Rank::default());
+    let mut steps = Vec::new();
+    let mut keys = BTreeSet::new();
     while let Some(first) = next {
         let (lost, rest) = check(0).lost_in(&store, (0, first), 4).unwrap();
         steps.push(lost.len());
@@ -79,7 +83,8 @@ fn log() -> (MemoryDisk, Engine) {
 }
 
 fn commit(engine: &mut Engine) -> Location {
-    let (kind, payload) = (RecordKind::State, &[7; 30_000]);
+    let kind = RecordKind::State;
+    let payload = &[7; 30_000];
     let record = Record { kind, stream: 0, position: 0, stamp: [0, 0], commit: 0, payload };
     let (_, location) = engine.append(&record).unwrap();
     settle(engine);
@@ -113,7 +118,9 @@ fn next(pass: &mut Pass, engine: &mut Engine) -> Option<SegmentCheck> {
 
 /// Returns the corrupt segments, the segments preceded by a gap, and whether the tail is missing.
 fn findings(engine: &mut Engine) -> (Vec<u32>, Vec<u32>, bool) {
-    let (mut pass, mut broken, mut gaps) = (Pass::begin(engine, &store()), Vec::new(), Vec::new());
+    let mut pass = Pass::begin(engine, &store());
+    let mut broken = Vec::new();
+    let mut gaps = Vec::new();
     while let Some(check) = next(&mut pass, engine) {
         broken.extend(check.breaks_replay(engine).then_some(check.segment()));
         gaps.extend(pass.finish_segment(engine, &check).then_some(check.segment()));

@@ -137,7 +137,8 @@ impl Queue {
 
 impl Arena {
     pub(super) fn new(tier: Tier) -> Arena {
-        let (segments, vacant) = (Vec::new(), Vec::new());
+        let segments = Vec::new();
+        let vacant = Vec::new();
         let segment_count_max = match tier {
             Tier::MemoryOnly => SEGMENT_COUNT_MAX,
             Tier::BackedByLog => (spill_table::FIRST_ADDRESS >> OFFSET_BITS) as usize,
@@ -600,7 +601,8 @@ impl Arena {
     /// Frees a segment that has no live items.
     fn free(&mut self, number: u32) {
         let segment = &mut self.segments[number as usize];
-        let (queue, used) = (segment.queue, segment.used());
+        let queue = segment.queue;
+        let used = segment.used();
         assert!(segment.dead == used, "a freed segment has no live items");
         let chain = &mut self.chains[queue as usize];
         chain.bytes -= u64::from(used + segment.waste);
@@ -618,7 +620,8 @@ impl Arena {
         if !planted(Bug::BudgetLeak) {
             segment.items = Vec::new();
         }
-        let (older, newer) = (segment.older, segment.newer);
+        let older = segment.older;
+        let newer = segment.newer;
         match newer {
             NONE => chain.newest = older,
             newer => self.segments[newer as usize].older = older,

@@ -87,7 +87,8 @@ impl Store {
 
     /// Does one step of work towards the budget. Returns `false` if nothing more can be freed.
     pub(super) fn evict_step(&mut self) -> bool {
-        let (mut work, mut chances) = (0, CHANCES_MAX);
+        let mut work = 0;
+        let mut chances = CHANCES_MAX;
         while work < STEP_WORK_MAX && self.memory_bytes_max < self.bytes_used() {
             let Some(done) = self.shrink_once(&mut chances) else { return false };
             work += done;
@@ -98,7 +99,8 @@ impl Store {
     /// Frees some memory or gives one item a second chance. Returns the work done, or `None` if
     /// nothing can be freed.
     pub(super) fn shrink_once(&mut self, chances: &mut usize) -> Option<usize> {
-        let (len, evicted) = (self.arena.resident_len(), self.stats.evicted);
+        let len = self.arena.resident_len();
+        let evicted = self.stats.evicted;
         if self.policy.shrink(self.value_count()) {
             return Some(1);
         }

@@ -409,7 +409,8 @@ impl Store {
         }
         let queue = self.arena.queue(address);
         let key = self.key(address);
-        let (hash, slot) = (self.hash(key), (self.slot_of)(key));
+        let hash = self.hash(key);
+        let slot = (self.slot_of)(key);
         let Header { usage, key_size, value_size, value_type, expires_at_ms, .. } =
             self.header(address);
         let table =
@@ -546,7 +547,9 @@ impl Store {
     pub(super) fn compact(&mut self, effort: Effort) -> bool {
         let dead = |queue: &Queue| self.arena.dead(*queue);
         let queue = QUEUES.into_iter().max_by_key(dead).expect("there are queues");
-        let (tier, slot_of, hash_mask) = (self.tier, self.slot_of, self.hash_mask);
+        let tier = self.tier;
+        let slot_of = self.slot_of;
+        let hash_mask = self.hash_mask;
         let index = &mut self.index;
         self.arena.compact(queue, effort, |item, old, new| {
             let key = item::key(tier, item);

@@ -127,7 +127,8 @@ impl OpenTable<'_> {
     pub fn splice(&mut self, number: u64, part: Range<usize>, bytes: &[u8]) -> bool {
         let chunk = self.table.chunks.get_mut(&number);
         let Some(chunk) = chunk.filter(|it| it.get(part.clone()).is_some()) else { return false };
-        let (old, new) = (chunk.len(), chunk.len() - part.len() + bytes.len());
+        let old = chunk.len();
+        let new = chunk.len() - part.len() + bytes.len();
         if size_class(old) != size_class(new) {
             *chunk = join([&chunk[..part.start], bytes, &chunk[part.end..]]);
         } else {
@@ -212,7 +213,8 @@ impl Store {
     /// Frees a table, and removes its root.
     pub fn remove_table(&mut self, id: u64) {
         let Some(ChunkTable { key: Some(key), .. }) = self.tables.remove(id) else { return };
-        let (slot, tag) = ((self.slot_of)(&key), Tag::of(self.hash(&key)));
+        let slot = (self.slot_of)(&key);
+        let tag = Tag::of(self.hash(&key));
         if let Some(root) =
             self.find_item(slot, tag, &key).filter(|it| self.table_id_at(*it) == Some(id))
         {

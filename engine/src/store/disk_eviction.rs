@@ -152,7 +152,8 @@ mod tests {
 
     #[test]
     fn a_read_counts_until_the_reads_have_aged_twice() {
-        let (tier, eviction) = (Tier::BackedByLog, Eviction::Lru);
+        let tier = Tier::BackedByLog;
+        let eviction = Eviction::Lru;
         let options = StoreOptions { tier, memory_bytes_max: 1 << 20, eviction, slot_of: |_| 0 };
         let mut store = Store::new(options);
         insert(&mut store, 0..4_000);

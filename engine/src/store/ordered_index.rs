@@ -85,7 +85,8 @@ impl OrderedIndex {
         let page = self.page_of(key);
         let before = page.bytes();
         page.remove(key);
-        let (size, after) = (page.size(), page.bytes());
+        let size = page.size();
+        let after = page.bytes();
         self.bytes = self.bytes + after - before;
         if size < PAGE_SIZE_MIN {
             self.join(key);

@@ -200,11 +200,14 @@ impl Store {
         append: &mut Append<'_>,
     ) -> Result<u64, EngineError> {
         let bucket = self.segment_usage.bucket(number);
-        let (changes, count_min) = (&bucket.changes, bucket.slice_count_min());
+        let changes = &bucket.changes;
+        let count_min = bucket.slice_count_min();
         let takes_more = |writer: &Writer<'_, '_>, count: usize| {
             count < count_min || writer.pages.len() < page_count && count < SLICE_COUNT_MAX
         };
-        let (mut writer, mut deleted_count, mut hint_count) = (Writer::new(append), 0, 0);
+        let mut writer = Writer::new(append);
+        let mut deleted_count = 0;
+        let mut hint_count = 0;
         for (slot, key) in &changes.deleted {
             if !takes_more(&writer, deleted_count) {
                 break;
@@ -279,9 +282,11 @@ impl Store {
         append: &mut Append<'_>,
     ) -> Result<(Vec<Location>, Option<Cursor>), EngineError> {
         assert!(self.segment_usage.bucket(number).spilled == 0, "a base has no spilled keys");
-        let (slots, lowest) = (&self.segment_usage.bucket(number).slots, Tag::from_number(0));
+        let slots = &self.segment_usage.bucket(number).slots;
+        let lowest = Tag::from_number(0);
         let (first_slot, first_tag) = first.unwrap_or((slots.start, lowest));
-        let (mut writer, mut last) = (Writer::new(append), None);
+        let mut writer = Writer::new(append);
+        let mut last = None;
         for slot in first_slot..slots.end {
             let from = if slot == first_slot { first_tag } else { lowest };
             for (tag, address) in self.index.words_from(slot, from) {
@@ -372,7 +377,8 @@ impl Store {
         self.clear_slots(slots.clone());
         let mut wanted = Vec::new();
         for number in self.segment_usage.buckets_of(slots) {
-            let (base, deltas) = (locations(&mut list)?, locations(&mut list)?);
+            let base = locations(&mut list)?;
+            let deltas = locations(&mut list)?;
             wanted.extend(base.iter().chain(&deltas));
             self.segment_usage.set_pages(number, base, deltas);
         }

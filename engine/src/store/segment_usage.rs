@@ -135,7 +135,8 @@ impl Bucket {
     /// Returns the bytes that rewriting the bucket would free, if a rewrite is due. `total` is the
     /// live data of the whole log.
     fn gain(&self, is_short: bool, total: Live) -> Option<u64> {
-        let (base, deltas) = (total_size(&self.base), total_size(&self.deltas));
+        let base = total_size(&self.base);
+        let deltas = total_size(&self.deltas);
         let gain = (base + deltas).saturating_sub(self.bytes);
         let defers_rewrites = is_short && total.has_small_index();
         let count_max = if defers_rewrites { DELTA_COUNT_SHORT_MAX } else { DELTA_COUNT_MAX };
@@ -458,7 +459,8 @@ impl SegmentUsage {
     pub(super) fn move_page(&mut self, slots: &Range<u16>, from: Location, to: Location) -> bool {
         for number in self.buckets_of(slots) {
             let bucket = &self.buckets[number];
-            let (mut base, mut deltas) = (bucket.base.clone(), bucket.deltas.clone());
+            let mut base = bucket.base.clone();
+            let mut deltas = bucket.deltas.clone();
             let mut pages = base.iter_mut().chain(&mut deltas);
             if let Some(page) = pages.find(|page| **page == from) {
                 *page = to;

@@ -128,8 +128,10 @@ impl Store {
         for _ in 0..count {
             let address =
                 self.arena.oldest(Queue::Keys).expect("the queue has at least `count` keys");
-            let (key, header) = (self.key(address), self.header(address));
-            let (slot, tag) = ((self.slot_of)(key), Tag::of(self.hash(key)));
+            let key = self.key(address);
+            let header = self.header(address);
+            let slot = (self.slot_of)(key);
+            let tag = Tag::of(self.hash(key));
             let is_due = (1..=self.kept_until_ms).contains(&header.expires_at_ms);
             let is_kept = is_due && keeps_due || is_held(slot, Rank::of(tag));
             let spilled = if is_kept { None } else { self.try_spill(slot, &header) };

@@ -64,7 +64,8 @@ fn touch_affects_eviction_like_get_and_counts_nothing() {
         for number in 0..3_000 {
             put(&mut read, &format!("k{number}"), "value");
             put(&mut touched, &format!("k{number}"), "value");
-            let (slot, key) = (slot_of(b"k"), format!("k{}", number % 20 * 7).into_bytes());
+            let slot = slot_of(b"k");
+            let key = format!("k{}", number % 20 * 7).into_bytes();
             assert_eq!(touched.touch(slot, &key), read.get(slot, &key).is_some());
         }
         assert_eq!(keys(&touched), keys(&read));
@@ -330,7 +331,8 @@ fn a_change_of_the_newest_key_or_of_a_ttl_leaves_no_dead_bytes() {
     for tier in [Tier::MemoryOnly, Tier::BackedByLog] {
         let mut store = new(tier, PLENTY);
         let mut write = |number: u16, size: usize, version: u64, expires_at_ms: u64| {
-            let (key, pointer) = (number.to_le_bytes(), pointer(tier, 4));
+            let key = number.to_le_bytes();
+            let pointer = pointer(tier, 4);
             store.put(slot_of(&key), &key, &vec![7; size], version, expires_at_ms, pointer);
             let found = store.peek(slot_of(&key), &key).unwrap();
             assert_eq!((found.size as usize, found.expires_at_ms), (size, expires_at_ms));
@@ -602,7 +604,8 @@ fn prefetching_changes_nothing() {
         (0..10).for_each(|number| assert!(store.remove(48, format!("{number:02}").as_bytes())));
         store
     };
-    let (mut prefetched, mut left) = (fill(), fill());
+    let mut prefetched = fill();
+    let mut left = fill();
     assert!(prefetched.stats().evicted > 0, "some values were evicted");
     for slot in [0, 48, 49, 50, 51, SLOT_COUNT - 1] {
         prefetched

@@ -100,9 +100,11 @@ impl Store {
         queues.flat_map(|queue| self.arena.items_by_age(queue)).filter_map(move |address| {
             let item =
                 Some(self.arena.item(address)).filter(|it| item::was_read(it) == was_read)?;
-            let (header, key) = (self.header(address), item::key(self.tier, item));
-            let (slot, value, expires_at_ms) =
-                ((self.slot_of)(key), header.value(item), header.expires_at_ms);
+            let header = self.header(address);
+            let key = item::key(self.tier, item);
+            let slot = (self.slot_of)(key);
+            let value = header.value(item);
+            let expires_at_ms = header.expires_at_ms;
             let found = (slot, Evicted { key, value, expires_at_ms, was_read }, header.value_type);
             (!self.is_flushed(slot, address)).then_some(found)
         })
@@ -125,7 +127,8 @@ impl Store {
                 return (rank, Err(self.spilled(slot, rank, address)));
             }
             let ValuePointer { location, operation } = self.header(address).pointer;
-            let (key, found) = (self.key(address), self.found(address));
+            let key = self.key(address);
+            let found = self.found(address);
             (rank, Ok(UnspilledKey { key, found, home: (location, operation) }))
         })
     }

@@ -194,7 +194,8 @@ impl Cell {
         let mut entries = Vec::with_capacity(usize::from(!source.is_empty()));
         while let Ok(entry_type) = source.try_get_u8() {
             let dot = take_dot(&mut source)?;
-            let (time_ms, position) = (take_number(&mut source)?, take_number(&mut source)?);
+            let time_ms = take_number(&mut source)?;
+            let position = take_number(&mut source)?;
             let content = match entry_type {
                 VALUE => Content::Value(take_sized(&mut source)?),
                 TOTAL => {
@@ -275,7 +276,8 @@ fn put_total(total: i128, target: &mut Vec<u8>) {
 }
 
 fn take_total(source: &mut Bytes) -> Option<i128> {
-    let (low, high) = (take_number(source)?, take_number(source)?);
+    let low = take_number(source)?;
+    let high = take_number(source)?;
     let zigzag = u128::from(high) << u64::BITS | u128::from(low);
     Some((zigzag >> 1) as i128 ^ -((zigzag & 1) as i128))
 }

@@ -48,7 +48,8 @@ impl VersionVector {
 
     /// Takes a vector from the start of `source`. Returns `None` if it is malformed.
     pub fn decode(source: &mut impl Buf) -> Option<VersionVector> {
-        let (mut vector, mut previous) = (VersionVector::default(), None);
+        let mut vector = VersionVector::default();
+        let mut previous = None;
         for _ in 0..take_number(source)? {
             let dot = take_dot(source).filter(|dot| previous < Some(dot.actor))?;
             previous = Some(dot.actor);

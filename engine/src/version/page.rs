@@ -99,8 +99,11 @@ impl Page {
     /// Divides encoded items into pages of similar sizes. Returns `None` if they are malformed.
     pub(super) fn split(items: &Bytes) -> Option<Vec<Page>> {
         let wanted_size = items.len().div_ceil(items.len().div_ceil(PAGE_SIZE_MAX).max(1));
-        let (mut pages, mut summary, mut previous) = (Vec::new(), Summary::default(), None);
-        let (mut start, mut rest) = (0, &items[..]);
+        let mut pages = Vec::new();
+        let mut summary = Summary::default();
+        let mut previous = None;
+        let mut start = 0;
+        let mut rest = &items[..];
         let mut start_name = Bytes::new();
         while !rest.is_empty() {
             let offset = items.len() - rest.len();

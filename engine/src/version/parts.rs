@@ -229,7 +229,8 @@ fn put_cells(cells: &Cells, target: &mut Vec<u8>) {
 }
 
 fn take_cells(source: &Bytes) -> Option<Cells> {
-    let (mut rest, mut cells) = (&source[..], Cells::new());
+    let mut rest = &source[..];
+    let mut cells = Cells::new();
     while !rest.is_empty() {
         let item = Item::take(&mut rest).filter(|item| Kind::of_name(item.name).is_some())?;
         cells.insert(source.slice_ref(item.name), Cell::decode(source.slice_ref(item.cell))?);

@@ -43,12 +43,14 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
 
 /// Returns every state that any replica has had.
 fn run(steps: &[Step]) -> Vec<Copy> {
-    let (mut replicas, mut states) = (vec![Copy::default(); REPLICA_COUNT], vec![Copy::default()]);
+    let mut replicas = vec![Copy::default(); REPLICA_COUNT];
+    let mut states = vec![Copy::default()];
     for (counter, step) in (1..).zip(steps) {
         let (Step::Write { to, read: other, .. }
         | Step::Deliver { to, state: other }
         | Step::Renew { to, state: other }) = *step;
-        let (own, other) = (&mut replicas[to], &states[other % states.len()]);
+        let own = &mut replicas[to];
+        let other = &states[other % states.len()];
         own.history.seen.extend(&other.history.seen);
         if let Step::Write { is_delete, .. } = *step {
             let dot = Dot { actor: to as u64, counter };
@@ -125,7 +127,8 @@ proptest! {
 fn the_encoding_of_a_key_without_siblings_is_fixed() {
     let others = [1, 2].map(|actor| Dot { actor, counter: 9 });
     let known: VersionVector = others.into_iter().collect();
-    let (mut set, dot) = (VersionSet::default(), Dot { actor: 3, counter: 1 << 20 });
+    let mut set = VersionSet::default();
+    let dot = Dot { actor: 3, counter: 1 << 20 };
     set.write(
         &known,
         Sibling { dot, timestamp: Timestamp(4), value: Some("v".into()), expires_at_ms: 0 },
@@ -137,7 +140,8 @@ fn the_encoding_of_a_key_without_siblings_is_fixed() {
 
 #[test]
 fn a_renewal_outlives_a_discard_but_not_a_delete() {
-    let (mut first, dot) = (VersionSet::default(), Dot { actor: 1, counter: 1 });
+    let mut first = VersionSet::default();
+    let dot = Dot { actor: 1, counter: 1 };
     let value = Some(Bytes::from(vec![7; 100]));
     let sibling = Sibling { dot, timestamp: Timestamp(1), value, expires_at_ms: 10 };
     first.write(&VersionVector::default(), sibling.clone());
@@ -157,7 +161,8 @@ fn a_renewal_outlives_a_discard_but_not_a_delete() {
 
 #[test]
 fn the_clock_never_goes_back_and_passes_what_it_observes() {
-    let (mut clock, none) = (HybridClock::default(), Timestamp::default());
+    let mut clock = HybridClock::default();
+    let none = Timestamp::default();
     let first = clock.tick(1_000, none);
     assert_eq!(first, Timestamp::from_ms(1_000));
     assert!(first < clock.tick(900, none));
@@ -167,7 +172,8 @@ fn the_clock_never_goes_back_and_passes_what_it_observes() {
 
 #[test]
 fn a_timestamp_far_ahead_affects_only_the_write_that_replaces_it() {
-    let (mut clock, none) = (HybridClock::default(), Timestamp::default());
+    let mut clock = HybridClock::default();
+    let none = Timestamp::default();
     let ahead = Timestamp::from_ms(86_400_000);
     assert!(ahead < clock.tick(1_000, ahead));
     assert_eq!(clock.tick(1_000, none).ms(), 1_000);

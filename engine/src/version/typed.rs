@@ -330,7 +330,8 @@ impl VersionSet {
         dot: Dot,
         life_ms: Range<u64>,
     ) {
-        let (mut cells, mut position) = (Cells::new(), self.elements.summary().position_max);
+        let mut cells = Cells::new();
+        let mut position = self.elements.summary().position_max;
         for (name, change) in changes {
             if kind == Kind::String {
                 assert!(matches!(change, Change::Add(_)), "a string is assigned by `write`");

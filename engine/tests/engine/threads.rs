@@ -72,7 +72,9 @@ impl Ring {
     /// Starts a reactor thread that takes, completes and sleeps like the real one, until `count`
     /// requests are done or the inbox is closed.
     fn start(mut count: usize) -> (Arc<Ring>, JoinHandle<()>) {
-        let (inbox, outbox, event) = (Inbox::new(), Outbox::new(), EventFd::default());
+        let inbox = Inbox::new();
+        let outbox = Outbox::new();
+        let event = EventFd::default();
         let ring = Arc::new(Ring { inbox, outbox, event });
         let shared = Arc::clone(&ring);
         let reactor = thread::spawn(move || {

@@ -113,7 +113,8 @@ impl BlockingClient {
     /// The same as for `command`. Replies received before the error are discarded.
     pub fn pipeline(&mut self, commands: &[&[&[u8]]]) -> Result<Vec<Reply>, ClientError> {
         if self.broken {
-            let (address, source) = (self.address, broken_connection_error());
+            let address = self.address;
+            let source = broken_connection_error();
             return Err(ClientError::Disconnected { address, source });
         }
         let result = self.round_trip(commands);

@@ -165,7 +165,8 @@ impl Client {
         const PAUSE: Duration = Duration::from_millis(100);
         let is_limited = |reply: &Reply| matches!(reply, Reply::Error(text) if Denial::of(text) == Some(Denial::RateLimited));
         let mut replies = self.pipeline(commands).await?;
-        let (mut window, mut stalled) = (8, Duration::ZERO);
+        let mut window = 8;
+        let mut stalled = Duration::ZERO;
         loop {
             let limited = Vec::from_iter(
                 (0..replies.len()).filter(|it| is_limited(&replies[*it])).take(window),

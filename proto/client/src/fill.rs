@@ -106,7 +106,8 @@ async fn get_or_fill<E: From<ClientError>>(
         wait.as_millis().min(BLOCK_MS),
     ]
     .map(|ms| ms.to_string().into_bytes());
-    let (mut ticket, mut has_tickets) = (None::<Vec<u8>>, true);
+    let mut ticket = None::<Vec<u8>>;
+    let mut has_tickets = true;
     for _ in 0..wait.as_millis().div_ceil(BLOCK_MS).max(1) {
         let mut words: Vec<&[u8]> =
             vec![b"GETLEASE", key, &lease, b"REFRESH", &refresh, b"BLOCK", &block];

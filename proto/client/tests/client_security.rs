@@ -40,7 +40,8 @@ impl Certificate {
     /// Starts a node that, on every connection, sends each reply once it has read its request.
     fn node(&self, script: Script) -> SocketAddr {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
-        let (address, config) = (listener.local_addr().expect("bound"), Arc::clone(&self.server));
+        let address = listener.local_addr().expect("bound");
+        let config = Arc::clone(&self.server);
         std::thread::spawn(move || {
             for socket in listener.incoming().flatten() {
                 let tls = ServerConnection::new(Arc::clone(&config)).expect("valid settings");
@@ -59,7 +60,8 @@ impl Certificate {
 
     /// Sends `ECHO` through the asynchronous client and through the blocking one.
     fn echo(&self, node: SocketAddr, name: &str, text: &[u8]) -> [Result<Reply, ClientError>; 2] {
-        let (options, command) = (Options::default(), [b"ECHO", text]);
+        let options = Options::default();
+        let command = [b"ECHO", text];
         let security = Security::default().with_tls(self.connector.clone());
         let security = security.with_server_name(node, name).with_token("secret");
         assert!(!format!("{security:?}").contains("secret"));
@@ -84,7 +86,8 @@ fn echo_script(text: &[u8], reply: Vec<u8>) -> Script {
 
 #[test]
 fn both_clients_authenticate_and_carry_large_values_over_tls() {
-    let (certificate, text) = (Certificate::new(), vec![b'x'; 1 << 20]);
+    let certificate = Certificate::new();
+    let text = vec![b'x'; 1 << 20];
     let node = certificate.node(echo_script(&text, bulk(&text)));
     for result in certificate.echo(node, HOST, &text) {
         assert!(result.unwrap() == Reply::Bulk(text.clone().into()));

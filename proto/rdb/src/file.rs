@@ -56,7 +56,8 @@ fn read(reader: &mut Reader<'_>) -> Result<()> {
 }
 
 fn read_records(reader: &mut Reader<'_>, dialect: Dialect) -> Result<()> {
-    let (mut database, mut expires_at_ms) = (0, None);
+    let mut database = 0;
+    let mut expires_at_ms = None;
     loop {
         match reader.input.byte()? {
             END => return Ok(()),

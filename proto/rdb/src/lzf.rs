@@ -28,7 +28,8 @@ pub(crate) fn decompress(compressed: &[u8], size: usize) -> Result<Vec<u8>> {
         };
         let distance = ((control & 0x1f) << 8 | cursor.unsigned(1)?) + 1;
         check(distance <= output.len(), "an LZF reference points before the string's start")?;
-        let (start, end) = (output.len() - distance, output.len() + length);
+        let start = output.len() - distance;
+        let end = output.len() + length;
         // A copy that is longer than its distance repeats its own output.
         while output.len() < end {
             let step = (end - output.len()).min(output.len() - start);

@@ -35,7 +35,8 @@ pub(crate) enum Item<'a> {
 
 impl<'a> Items<'a> {
     pub(crate) fn new(format: Format, bytes: &'a [u8]) -> Result<Self> {
-        let (mut cursor, mut intset_width) = (Cursor(bytes), 0);
+        let mut cursor = Cursor(bytes);
+        let mut intset_width = 0;
         let stored_count = match format {
             Format::Intset => {
                 intset_width = cursor.unsigned(4)?;
@@ -156,7 +157,8 @@ fn listpack_item<'a>(cursor: &mut Cursor<'a>) -> Result<Item<'a>> {
     };
     // The size follows in groups of 7 bits. Its width cannot be computed, because a server may
     // write a leading zero group for sizes such as 16383.
-    let (size, mut stored) = ((available - cursor.0.len()) as u64, 0);
+    let size = (available - cursor.0.len()) as u64;
+    let mut stored = 0;
     while stored < size {
         stored = stored << 7 | u64::from(cursor.byte()? & 0x7f);
     }

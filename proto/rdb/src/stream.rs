@@ -20,7 +20,8 @@ const FLAG_SHARED_NAMES: u64 = 2;
 
 pub(crate) fn read(reader: &mut Reader<'_>, version: u8) -> Result<()> {
     reader.repeat(read_node)?;
-    let (length, last_id) = (reader.length()?, read_id(reader)?);
+    let length = reader.length()?;
+    let last_id = read_id(reader)?;
     let (max_deleted_id, added_count) = if version >= 2 {
         read_id(reader)?;
         (read_id(reader)?, reader.length()?)
@@ -33,7 +34,8 @@ pub(crate) fn read(reader: &mut Reader<'_>, version: u8) -> Result<()> {
 }
 
 fn read_node(reader: &mut Reader<'_>) -> Result<()> {
-    let (base, bytes) = (reader.string()?, reader.string()?);
+    let base = reader.string()?;
+    let bytes = reader.string()?;
     if reader.is_skipping() {
         return Ok(());
     }
@@ -73,13 +75,15 @@ fn read_node(reader: &mut Reader<'_>) -> Result<()> {
 }
 
 fn read_group(reader: &mut Reader<'_>, version: u8) -> Result<()> {
-    let (name, last_id) = (reader.string()?, read_id(reader)?);
+    let name = reader.string()?;
+    let last_id = read_id(reader)?;
     let read_count = if version >= 2 { Some(reader.length()?) } else { None };
     let read_count = read_count.filter(|count| *count != u64::MAX);
     reader.emit(Element::Group { name, last_id, read_count })?;
     let mut pending = PendingList::read(reader)?;
     reader.repeat(|reader| {
-        let (name, seen_ms) = (reader.string()?, reader.time()?.unwrap_or(0));
+        let name = reader.string()?;
+        let seen_ms = reader.time()?.unwrap_or(0);
         let active_ms = if version >= 3 { reader.time()? } else { None };
         reader.emit(Element::Consumer { name, seen_ms, active_ms })?;
         reader.repeat(|reader| pending.read_reference(reader))
@@ -108,7 +112,8 @@ impl PendingList {
         let mut deliveries = Vec::new();
         reader.repeat(|reader| {
             let id = raw_id(reader.input.array()?);
-            let (ms, count) = (reader.time()?.unwrap_or(0), reader.length()?);
+            let ms = reader.time()?.unwrap_or(0);
+            let count = reader.length()?;
             if !reader.is_skipping() {
                 deliveries.push(Delivery { id, ms, count, is_reported: false });
             }

@@ -75,7 +75,8 @@ fn read_hash(reader: &mut Reader<'_>, expiry: FieldExpiry) -> Result<()> {
             }
             FieldExpiry::Absent | FieldExpiry::Trailing => None,
         };
-        let (name, value) = (reader.string()?, reader.string()?);
+        let name = reader.string()?;
+        let value = reader.string()?;
         let expires_at_ms = if expiry == FieldExpiry::Trailing { reader.time()? } else { leading };
         reader.emit(Element::Field { name, value, expires_at_ms })
     })
@@ -123,7 +124,9 @@ fn packed_field(items: &mut Items<'_>) -> Result<Element> {
 }
 
 fn packed_expiring_field(items: &mut Items<'_>) -> Result<Element> {
-    let (name, value, ms) = (items.bytes()?, items.bytes()?, items.integer()?);
+    let name = items.bytes()?;
+    let value = items.bytes()?;
+    let ms = items.integer()?;
     Ok(Element::Field { name, value, expires_at_ms: (ms != 0).then_some(ms) })
 }
 

@@ -82,14 +82,15 @@ impl DumpWriter {
     /// Like `entries`, without the number of nodes.
     pub fn nodes<B: AsRef<[u8]> + PartialEq>(&mut self, all: &[(StreamId, Vec<B>)]) -> &mut Self {
         for entries in all.chunks(NODE_LEN_MAX) {
-            let (base, names, mut node) =
-                (entries[0].0, entries[0].1.iter().step_by(2), Listpack::default());
+            let base = entries[0].0;
+            let names = entries[0].1.iter().step_by(2);
+            let mut node = Listpack::default();
             node.integers([entries.len() as u64, 0, names.len() as u64])
                 .strings(names.clone())
                 .integers([0]);
             for (id, fields) in entries {
-                let (has_names, count) =
-                    (fields.iter().step_by(2).eq(names.clone()), fields.len() as u64 / 2);
+                let has_names = fields.iter().step_by(2).eq(names.clone());
+                let count = fields.len() as u64 / 2;
                 node.integers([
                     if has_names { 2 } else { 0 },
                     id.ms.wrapping_sub(base.ms),
@@ -131,14 +132,15 @@ impl DumpWriter {
     /// Returns the payload of a value whose pieces lack the leading count: that of its elements, nodes or bytes.
     /// Returns `None` if a piece is malformed.
     pub fn join<B: AsRef<[u8]>>(count: u64, pieces: &[B]) -> Option<Vec<u8>> {
-        let (mut bodies, mut version) = (Vec::new(), 0);
+        let mut bodies = Vec::new();
+        let mut version = 0;
         for piece in pieces {
             let (body, own_version) = piece.as_ref().get(1..)?.split_last_chunk()?;
             version = version.max(u16::from_le_bytes(*own_version));
             bodies.push(body);
         }
-        let (code, size) =
-            (*pieces.first()?.as_ref().first()?, bodies.iter().map(|it| it.len()).sum());
+        let code = *pieces.first()?.as_ref().first()?;
+        let size = bodies.iter().map(|it| it.len()).sum();
         let mut writer = DumpWriter { bytes: Vec::with_capacity(size + 64), version };
         writer.raw(&[code]);
         if code == 0 {

@@ -15,7 +15,8 @@
 /// The cost is at most the product of the two lengths. Only the most recent `*` backtracks, because
 /// extending an earlier one could only leave less text for it to match.
 pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
-    let (mut pattern_at, mut text_at) = (0, 0);
+    let mut pattern_at = 0;
+    let mut text_at = 0;
     // The pattern offset after the most recent `*`, and the text offset at which its match ends.
     let mut star: Option<(usize, usize)> = None;
     while text_at < text.len() {

@@ -96,7 +96,8 @@ impl FlushChecker {
         asked_ns: u64,
         now_ns: u64,
     ) -> Result<(), String> {
-        let (bounds, mut seen) = (self.bounds(asked_ns), BTreeSet::new());
+        let bounds = self.bounds(asked_ns);
+        let mut seen = BTreeSet::new();
         for &number in found {
             let mark = self.marks.get_mut(number).filter(|mark| mark.key == key);
             let mark =

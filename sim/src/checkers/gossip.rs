@@ -26,7 +26,8 @@ pub(crate) async fn check(world: &World) {
 
 async fn run_checks(world: &World) -> Result<(), String> {
     wait_until_none(world, |_, state| state != Alive).await?;
-    let (victim, count) = (world.plan.victim, world.hosts.len());
+    let victim = world.plan.victim;
+    let count = world.hosts.len();
     if !world.plan.knobs.has_workload(WORKLOAD) || count < 3 {
         return Ok(());
     }
@@ -39,8 +40,8 @@ async fn run_checks(world: &World) -> Result<(), String> {
             return Err(format!("{view}, although only one link is broken"));
         }
     }
-    let (all, began_ns) =
-        (injector::blocked(world, &PartitionKind::Halves(vec![victim])), simulated::now_ns());
+    let all = injector::blocked(world, &PartitionKind::Halves(vec![victim]));
+    let began_ns = simulated::now_ns();
     pair.iter().for_each(|&(from, to)| network::unblock(from, to));
     all.iter().for_each(|&(from, to)| network::block(from, to));
     wait_until_none(world, |member, state| member == victim && state != Dead).await?;

@@ -70,8 +70,8 @@ impl LastWriterChecker {
         let all = self.by_key.get(&key).into_iter().flatten().flatten().chain([&INITIAL]);
         let earlier = all.clone().filter(|it| it.ended_ms < start_ms);
         let writes = earlier.clone().filter(|it| !matches!(it.effect, Effect::Renew(_)));
-        let (last_ms, last_write_ms) =
-            (earlier.map(|it| it.began_ms).max(), writes.map(|it| it.began_ms).max());
+        let last_ms = earlier.map(|it| it.began_ms).max();
+        let last_write_ms = writes.map(|it| it.began_ms).max();
         let outlasts =
             |it: &Change, ms: Option<u64>| ms <= Some(it.ended_ms.saturating_add(order_ms));
         let explains = |it: &Change| match (it.effect, value) {

@@ -67,7 +67,8 @@ struct Request {
 impl MergeChecker {
     pub(crate) fn begin(&mut self, reach: Reach) -> RequestId {
         self.time += 1;
-        let (epoch, began) = (self.epoch, self.time);
+        let epoch = self.epoch;
+        let began = self.time;
         self.requests.push(Request { reach, epoch, began, ended: None, is_refused: false });
         self.requests.len() - 1
     }
@@ -106,7 +107,8 @@ impl MergeChecker {
         observed: Observed,
     ) -> Result<(), String> {
         let writes = self.writes.get(element).map_or(&[][..], Vec::as_slice);
-        let (mut explained_sum, mut is_explained) = (0, observed == Observed::Absent);
+        let mut explained_sum = 0;
+        let mut is_explained = observed == Observed::Absent;
         for &(id, effect) in writes.iter().filter(|(_, effect)| *effect != Effect::Remove) {
             let others = writes.iter().filter(|it| it.0 != id && !matches!(it.1, Effect::Add(_)));
             let mut removes = others.map(|(remove, _)| *remove);
@@ -148,7 +150,8 @@ impl MergeChecker {
     }
 
     fn must_see(&self, later: RequestId, earlier: RequestId) -> bool {
-        let (later, earlier) = (&self.requests[later], &self.requests[earlier]);
+        let later = &self.requests[later];
+        let earlier = &self.requests[earlier];
         let is_reached = match earlier.reach {
             Reach::One => earlier.epoch < later.epoch && !self.loses_unreplicated,
             reach => earlier.epoch < later.epoch || reach == later.reach,
@@ -157,7 +160,8 @@ impl MergeChecker {
     }
 
     fn may_see(&self, later: RequestId, earlier: RequestId) -> bool {
-        let (later, earlier) = (&self.requests[later], &self.requests[earlier]);
+        let later = &self.requests[later];
+        let earlier = &self.requests[earlier];
         let is_cut_off = earlier.epoch == later.epoch
             && matches!((earlier.reach, later.reach), (Reach::Isolated(one), Reach::Isolated(other)) if one != other);
         !is_cut_off && !earlier.is_refused && later.ended.is_none_or(|time| earlier.began < time)

@@ -161,7 +161,8 @@ impl World {
         let is_ok = self.active.get() == 0
             && self.script.is_none()
             && self.hosts.iter().enumerate().all(is_up);
-        let (now_ns, answered) = (simulated::now_ns(), self.history.borrow().answered());
+        let now_ns = simulated::now_ns();
+        let answered = self.history.borrow().answered();
         let mut monitor = self.monitor.borrow_mut();
         let silent = monitor.silent.filter(|(_, before)| is_ok && *before == answered);
         let (since_ns, _) = *monitor.silent.insert(silent.unwrap_or((now_ns, answered)));
@@ -179,7 +180,8 @@ impl World {
     fn check_leaders(&self) {
         let guarantee = self.plan.written.as_ref().and_then(|written| written.promises.unled_max);
         let Some(max) = guarantee else { return };
-        let (led_ns, now_ns) = (&mut self.monitor.borrow_mut().led_ns, simulated::now_ns());
+        let led_ns = &mut self.monitor.borrow_mut().led_ns;
+        let now_ns = simulated::now_ns();
         for group in 1..=self.plan.knobs.shard_count {
             let leads = |(index, host): (NodeIndex, &Host)| {
                 let node = host.node.borrow().upgrade();
@@ -223,7 +225,8 @@ impl World {
         if guarantee.is_none() {
             return;
         }
-        let (mut monitor, invariants) = (self.monitor.borrow_mut(), self.invariants.borrow());
+        let mut monitor = self.monitor.borrow_mut();
+        let invariants = self.invariants.borrow();
         let now_ns = simulated::now_ns();
         monitor.committed.push_back((now_ns, invariants.committed_by_shard()));
         let recent_ns = now_ns.saturating_sub(LAG_GRACE.as_nanos() as u64);

@@ -101,8 +101,10 @@ pub(crate) fn admit(world: &World, fault: &Fault) -> Option<Fault> {
         return None;
     }
 
-    let (rules, now_ns) = (world.rules.borrow(), simulated::now_ns());
-    let (map, state) = (rules.map()?, &mut *world.one_failure.borrow_mut());
+    let rules = world.rules.borrow();
+    let now_ns = simulated::now_ns();
+    let map = rules.map()?;
+    let state = &mut *world.one_failure.borrow_mut();
     let caches = map.catalog().keyspaces().iter().filter(|entry| is_promised(entry));
     let is_recovered =
         state.harmed_until_ns <= now_ns && caches.clone().all(|it| is_whole(world, map, it));
@@ -178,7 +180,9 @@ pub(crate) fn check_map(world: &World, map: &PlacementMap) {
         } else {
             continue;
         };
-        let (name, epoch, harmed) = (&entry.name, map.epoch(), host_name(harmed));
+        let name = &entry.name;
+        let epoch = map.epoch();
+        let harmed = host_name(harmed);
         return fail(
             world,
             format!(
@@ -191,7 +195,8 @@ pub(crate) fn check_map(world: &World, map: &PlacementMap) {
 
 /// Must be called when a node deletes a key because it does not know the outcome of a transaction.
 pub(crate) fn check_key_in_doubt(world: &World, key: &[u8]) {
-    let (state, rules) = (world.one_failure.borrow(), world.rules.borrow());
+    let state = world.one_failure.borrow();
+    let rules = world.rules.borrow();
     let all = rules.map().into_iter().flat_map(|map| map.catalog().keyspaces());
     // The event does not name the keyspace.
     let are_protected =

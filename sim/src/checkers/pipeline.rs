@@ -176,7 +176,8 @@ impl KeyState {
         key_command: &KeyCommand,
         answer: &Answer,
     ) -> Result<(), Vec<Answer>> {
-        let (mut left, mut expected) = (Vec::new(), Vec::new());
+        let mut left = Vec::new();
+        let mut expected = Vec::new();
         for (mut held, past) in self.later() {
             match key_command.act(&mut held) {
                 right if right == *answer => left.push((held, past)),

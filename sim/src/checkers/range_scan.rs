@@ -119,7 +119,8 @@ mod tests {
 
     fn check(names: &str, asked_ns: u64, is_reverse: bool, expected: &str) {
         let keys = keys(names);
-        let (min, max) = (Bound::Excluded(&b"a"[..]), Bound::Unbounded);
+        let min = Bound::Excluded(&b"a"[..]);
+        let max = Bound::Unbounded;
         let page = Page { min, max, is_reverse, asked_ns, keys: &keys };
         let verdict = range_checker().check(&page).err().unwrap_or_default();
         assert_eq!(verdict, expected, "{names}");

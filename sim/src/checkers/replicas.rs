@@ -58,7 +58,8 @@ fn compare(world: &World) -> Result<(), (u32, String)> {
 
 /// Describes the first key, or else the first other part, in which two named states differ.
 pub(crate) fn difference(states: [(&str, &GroupState); 2]) -> Option<String> {
-    let ([one, other], none) = (states.map(|(_, state)| state), KeysAtRank::default());
+    let [one, other] = states.map(|(_, state)| state);
+    let none = KeysAtRank::default();
     let both = |place| [one, other].map(|state| state.keys.get(place).unwrap_or(&none));
     let mut places = one.keys.keys().chain(other.keys.keys());
     let [here, there] = match places.find(|place| !may_be_same(both(place))) {
@@ -66,7 +67,8 @@ pub(crate) fn difference(states: [(&str, &GroupState); 2]) -> Option<String> {
         None if one.machine != other.machine => differing_fields([&one.machine, &other.machine]),
         None => return None,
     };
-    let ([name, other_name], index) = (states.map(|(name, _)| name), one.applied.0);
+    let [name, other_name] = states.map(|(name, _)| name);
+    let index = one.applied.0;
     Some(format!("at index {index}, {name} has {here}, but {other_name} has {there}"))
 }
 

@@ -78,7 +78,8 @@ impl Transactions {
         accesses: &BTreeSet<(Access, usize)>,
         name: fn(u64) -> String,
     ) -> String {
-        let (mut path, mut index) = (Vec::<(usize, String)>::new(), first);
+        let mut path = Vec::<(usize, String)>::new();
+        let mut index = first;
         while path.iter().all(|(visited, _)| *visited != index) {
             let transaction = &self.0[index];
             let on_key = transaction.accesses.iter().find_map(|it| {

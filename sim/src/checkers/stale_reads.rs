@@ -55,7 +55,8 @@ impl StaleReadChecker {
     /// or `refuse`.
     pub(crate) fn begin_write(&mut self, key: Key, is_delete: bool, sent: Sent) -> WriteId {
         let id = self.writes.len();
-        let (is_acknowledged, is_refused) = (false, false);
+        let is_acknowledged = false;
+        let is_refused = false;
         self.writes.push(Write {
             key,
             is_delete,

@@ -46,7 +46,9 @@ fn plan(scenario: &str, seed: &str) -> Result<Plan, String> {
 }
 
 fn run_plan(plan: Plan, paths: &RunPaths) -> Result<ExitCode, String> {
-    let (name, nodes, seed) = (plan.scenario_name().to_owned(), plan.node_count, plan.seed);
+    let name = plan.scenario_name().to_owned();
+    let nodes = plan.node_count;
+    let seed = plan.seed;
     if !real::has_supported_faults(&plan) {
         println!("real skipped scenario={name}: its faults need the simulator");
         return Ok(ExitCode::from(EXIT_SKIPPED));

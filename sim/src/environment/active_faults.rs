@@ -77,7 +77,8 @@ impl Drop for LinkFaultGuard {
 
 /// Recomputes the behaviour of a node's disks. Call it whenever their faults change.
 pub(crate) fn set_disks(world: &World, node: NodeIndex) {
-    let (host, baseline) = (&world.hosts[node], baseline_disk(world));
+    let host = &world.hosts[node];
+    let baseline = baseline_disk(world);
     let faults = match world.is_healed.get() {
         true => baseline,
         false => host.disk_faults.apply(baseline),

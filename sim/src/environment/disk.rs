@@ -334,8 +334,8 @@ impl State {
         let Some(author) = bytes[INCARNATION_AT..].first_chunk() else { return };
         let author = u64::from_le_bytes(*author);
         let written = self.written.entry(area).or_default();
-        let (first, used_count) =
-            (offset / BLOCK_SIZE as u64, bytes.zeros_from().div_ceil(BLOCK_SIZE).max(1));
+        let first = offset / BLOCK_SIZE as u64;
+        let used_count = bytes.zeros_from().div_ceil(BLOCK_SIZE).max(1);
         for block in (first..).take(data.len()).skip(used_count) {
             assert!(
                 written.get(block).is_none_or(|before| before.0 != author),

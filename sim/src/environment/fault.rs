@@ -337,7 +337,8 @@ impl Fault {
                 (Kind::FlushError, flush_ppm > 0),
             ]),
             Fault::DiskLies { flips_ppm, astray_ppm, .. } => {
-                let (flips, misdirected) = (flips_ppm > 0, astray_ppm > 0);
+                let flips = flips_ppm > 0;
+                let misdirected = astray_ppm > 0;
                 some(&[
                     (Kind::ReadFlip, flips),
                     (Kind::ReadMisdirected, misdirected),
@@ -495,7 +496,8 @@ impl fmt::Display for Fault {
                 write!(formatter, "all links have [{}] for {lasts:?}", fields.join(", "))
             }
             Fault::Reset { left, right } => {
-                let (left, right) = (node_name(*left), node_name(*right));
+                let left = node_name(*left);
+                let right = node_name(*right);
                 write!(formatter, "reset all connections between {left} and {right}")
             }
             other => other.write_local(formatter),
@@ -545,7 +547,8 @@ impl Fault {
                 write!(formatter, "isolate nodes one by one for {lasts:?}: {}", names.join(", "))
             }
             Fault::SlowLink { from, to, latency, lasts } => {
-                let (from, to) = (node_name(*from), node_name(*to));
+                let from = node_name(*from);
+                let to = node_name(*to);
                 write!(formatter, "add {latency:?} of latency from {from} to {to} for {lasts:?}")
             }
             Fault::DiskFull { node, lasts } => {
@@ -602,7 +605,8 @@ impl Fault {
                 KillMode::Power(*tearing)
             ),
             Fault::SwapDisks { left, right, lasts } => {
-                let (left, right) = (node_name(*left), node_name(*right));
+                let left = node_name(*left);
+                let right = node_name(*right);
                 write!(formatter, "swap the disks of {left} and {right} for {lasts:?}")
             }
             Fault::SlowProcessor { node, turn, lasts } => {

@@ -144,7 +144,8 @@ async fn process(index: NodeIndex) {
         Err(error) => return handle_start_error(&world, index, &error),
     };
     if host.disks_of.get() != index {
-        let (name, other) = (node_name(index), node_name(host.disks_of.get()));
+        let name = node_name(index);
+        let other = node_name(host.disks_of.get());
         world.fail("identity", format!("{name} runs on the disk of {other}"), Vec::new());
         return;
     }

@@ -157,7 +157,8 @@ async fn inject_network(world: &Rc<World>, fault: Fault) {
             world.record_effect(Kind::SlowLink, blocked_count);
         }
         Fault::SlowLink { from, to, latency, lasts } => {
-            let (from, to) = (world.id(from), world.id(to));
+            let from = world.id(from);
+            let to = world.id(to);
             let more_us = latency.as_micros() as u64;
             let before = network::sent(from, to);
             let slow = LinkFaultGuard::begin(world, Some((from, to)), move |link| {
@@ -392,7 +393,8 @@ async fn swizzle(world: &Rc<World>, mut order: Vec<NodeIndex>, lasts: Duration) 
 /// Applies a fault profile to every link, or with `one-failure` to those of the harmed node. The runtime counts the
 /// per-write effects.
 async fn bad_network(world: &Rc<World>, faults: &LinkFaults, lasts: Duration) {
-    let (before, bad) = (network::stats(), link(faults));
+    let before = network::stats();
+    let bad = link(faults);
     let harmed = world.one_failure.borrow().harmed();
     let links = match harmed {
         Some(node) => {

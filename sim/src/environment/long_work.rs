@@ -34,7 +34,8 @@ pub(super) async fn run(world: &Rc<World>, node: NodeIndex, pause: impl Future<O
     {
         injector::wait(world, AFTERMATH).await;
         if changes() != before {
-            let (elections, sets) = (changes().0 - before.0, changes().1 - before.1);
+            let elections = changes().0 - before.0;
+            let sets = changes().1 - before.1;
             let claim = format!(
                 "long work caused {elections} elections and {sets} changes of in-sync sets"
             );

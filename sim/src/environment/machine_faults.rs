@@ -130,7 +130,8 @@ async fn swap_disks(world: &Rc<World>, left: NodeIndex, right: NodeIndex, lasts:
     let before = writes();
     wait(world, lasts).await;
     if writes() != before {
-        let (left, right) = (host_name(left), host_name(right));
+        let left = host_name(left);
+        let right = host_name(right);
         let claim = format!("{left} or {right} wrote to the other node's disk");
         world.fail("identity", claim, Vec::new());
     }

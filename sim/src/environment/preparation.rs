@@ -22,7 +22,8 @@ pub(crate) fn imitate_earlier_release(world: &World) {
 
 /// Starts the operators. The check phase waits for them.
 pub(crate) fn start(world: &World) {
-    let (knobs, operators) = (&world.plan.knobs, &mut world.operators.borrow_mut());
+    let knobs = &world.plan.knobs;
+    let operators = &mut world.operators.borrow_mut();
     if let Some(count) = knobs.setting(Setting::Voters) {
         let address = IpAddr::from([10, 2, 0, 2]);
         operators.push(simulated::create_node("voters-operator", address, move || grow(count)));

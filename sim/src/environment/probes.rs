@@ -58,7 +58,8 @@ impl Waiters {
 
 /// Wakes one waiter, so that the others hit later occurrences.
 pub(crate) fn on_reached(probe: Probe) {
-    let (world, now_ns) = (world(), simulated::now_ns());
+    let world = world();
+    let now_ns = simulated::now_ns();
     let Some(node) = world.this_node() else { return };
     let count = 1 + COUNTS[probe as usize].fetch_add(1, Ordering::Relaxed);
     disk_copies::on_probe(&world, probe, count, node);

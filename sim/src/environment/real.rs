@@ -118,7 +118,8 @@ pub async fn run(plan: Plan, paths: &RunPaths) -> Result<Report, String> {
         return Err(format!("the cluster did not form within {START_TIMEOUT:?}"));
     }
     world.note("the cluster has formed");
-    let (report, _) = (run_phases(&world).await, world.end().await);
+    let report = run_phases(&world).await;
+    world.end().await;
     Ok(report)
 }
 

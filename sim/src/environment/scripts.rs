@@ -314,12 +314,14 @@ struct Membership {
 
 impl Membership {
     fn now(world: &World) -> Membership {
-        let (leader, voters) = (world.leader(), world.voters());
+        let leader = world.leader();
+        let voters = world.voters();
         let of = |wanted: bool| {
             let nodes = (0..world.hosts.len()).filter(move |node| *node != leader);
             nodes.filter(|node| voters.contains(node) == wanted).collect::<Vec<_>>()
         };
-        let (followers, spare) = (of(true), of(false));
+        let followers = of(true);
+        let spare = of(false);
         Membership { leader, followers, spare }
     }
 }

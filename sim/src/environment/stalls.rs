@@ -25,7 +25,8 @@ const LONG_MS: u64 = 60;
 pub(crate) struct Stalls(BTreeMap<Probe, (Random, u64, u64)>);
 
 pub(crate) fn decide(probe: Probe) -> Option<Duration> {
-    let (world, now_ns) = (world(), simulated::now_ns());
+    let world = world();
+    let now_ns = simulated::now_ns();
     let mut stalls = world.stalls.borrow_mut();
     let (random, count, next_ns) = stalls.0.entry(probe).or_insert_with(|| {
         let mut random = Random::new(world.plan.seed, probe.name());

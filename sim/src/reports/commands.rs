@@ -73,7 +73,9 @@ impl Recorder {
         &self,
         commands: impl IntoIterator<Item: IntoIterator<Item: AsRef<[u8]>>>,
     ) -> usize {
-        let (mut text, host, world) = (String::new(), simulated::this_node(), world());
+        let mut text = String::new();
+        let host = simulated::this_node();
+        let world = world();
         for (position, word) in commands.into_iter().flat_map(|it| it.into_iter().enumerate()) {
             text += if text.is_empty() {
                 ""
@@ -90,8 +92,9 @@ impl Recorder {
         }
         record("ask", host, || &text);
         let log = &mut *world.command_log.borrow_mut();
-        let (origin, step, sent_ns) =
-            (self.clone(), log.steps.get(&host).copied(), simulated::now_ns());
+        let origin = self.clone();
+        let step = log.steps.get(&host).copied();
+        let sent_ns = simulated::now_ns();
         log.exchanges.push(Exchange { host, origin, step, sent_ns, commands: text, replies: None });
         log.exchanges.len() - 1
     }
@@ -182,7 +185,8 @@ impl CommandLog {
         let related = all().filter(|it| {
             it.origin.keyspace == keyspace && (it.uses(&keys) || it.commands.contains("FLUSHDB"))
         });
-        let (mut subject, mut distance) = (Subject { keyspace, ..Subject::default() }, 0);
+        let mut subject = Subject { keyspace, ..Subject::default() };
+        let mut distance = 0;
         for exchange in related {
             let is_marked = is_marked(exchange);
             distance = if is_marked { 0 } else { distance + 1 };
@@ -214,13 +218,15 @@ impl Exchange {
     }
 
     fn line(&self) -> String {
-        let (Recorder { node, level, .. }, commands) = (&self.origin, &self.commands);
+        let Recorder { node, level, .. } = &self.origin;
+        let commands = &self.commands;
         let (end, replies) = self
             .replies
             .as_ref()
             .map_or(("no reply".to_owned(), "?"), |(ns, it)| (seconds(*ns), it));
-        let (start, client, node) =
-            (seconds(self.sent_ns), simulated::name(self.host), node_name(*node));
+        let start = seconds(self.sent_ns);
+        let client = simulated::name(self.host);
+        let node = node_name(*node);
         format!("{start:>11}..{end:<10}  {client} via {node}{level}: {commands} -> {replies}")
     }
 }

@@ -24,12 +24,14 @@ pub(crate) fn replicas(world: &World, keyspace: &KeyspaceInfo, key: Option<&[u8]
     let index =
         usize::from(key.map_or(0, slots::slot)) * shards.len() / usize::from(slots::SLOT_COUNT);
     for (position, host) in world.hosts.iter().enumerate() {
-        let (name, node) = (node_name(position), host.node.borrow().upgrade());
+        let name = node_name(position);
+        let node = host.node.borrow().upgrade();
         let Some((node, info)) = node.as_ref().and_then(|it| Some((it, info(it, *number)?))) else {
             lines.push(format!("{name}  is down or lacks the keyspace"));
             continue;
         };
-        let (shard, epoch) = (&info.shards[index], node.map_epoch());
+        let shard = &info.shards[index];
+        let epoch = node.map_epoch();
         let mut line = format!(
             "{name}  {} keys; at epoch {epoch}, shard {index} is on {}",
             info.status.keys,
@@ -68,7 +70,9 @@ fn stored(node: &Node, keyspace: &KeyspaceInfo, key: &[u8]) -> Vec<String> {
     };
     let siblings = versions.iter().flat_map(VersionSet::siblings).map(|it| {
         let value = it.value.as_deref().map_or("nil".to_owned(), word);
-        let (actor, counter, ms) = (it.dot.actor >> 48, it.dot.counter, it.timestamp.ms());
+        let actor = it.dot.actor >> 48;
+        let counter = it.dot.counter;
+        let ms = it.timestamp.ms();
         format!(
             "= {value}, dot {actor:04x}/{counter}, written at {ms}, expiry {}",
             it.expires_at_ms

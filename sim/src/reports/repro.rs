@@ -98,7 +98,8 @@ impl DecisionRecord {
             Choice::Connect => connect,
             Choice::Ask(object, request) => {
                 let steps: Vec<String> = request.steps.iter().map(print_step).collect();
-                let (shape, steps) = (request.shape, squeezed(&steps.join("; ")));
+                let shape = request.shape;
+                let steps = squeezed(&steps.join("; "));
                 DecisionRecord { object: *object, shape, steps, ..connect }
             }
             Choice::Do(op) => {
@@ -196,7 +197,8 @@ impl DecisionRecord {
 impl fmt::Display for DecisionRecord {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let role = self.role().map_or("client".to_owned(), |role| role.to_string());
-        let (client, node) = (self.client, node_name(self.node));
+        let client = self.client;
+        let node = node_name(self.node);
         match self.op() {
             _ if self.is_connect() => write!(formatter, "{role} {client} connects to {node}"),
             None => {

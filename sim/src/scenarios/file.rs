@@ -278,7 +278,8 @@ fn check(content: &Content) -> Result<(), String> {
     let times = content.objects_times.unwrap_or(1);
     within("objects", content.objects.len().saturating_mul(times), 1_000)?;
     for (setting, value) in &content.settings {
-        let (name, allowed) = (setting.name(), setting.allowed(content.nodes));
+        let name = setting.name();
+        let allowed = setting.allowed(content.nodes);
         if !allowed.contains(value) {
             let (least, most) = allowed.into_inner();
             return Err(format!("`{name}` is {value}, must be from {least} to {most}"));
@@ -479,7 +480,8 @@ fn resolve(text: &str, nodes: u64, random: &Random) -> Option<Value> {
     let duration = match text.split_once("..") {
         None => time(text)?,
         Some((low, high)) => {
-            let (low, high) = (time(low)?.as_micros() as u64, time(high)?.as_micros() as u64);
+            let low = time(low)?.as_micros() as u64;
+            let high = time(high)?.as_micros() as u64;
             Duration::from_micros(
                 Some(low).filter(|_| low < high).map(|_| random.between(low, high))?,
             )

@@ -216,7 +216,8 @@ impl Client {
         let machine = simulated::create_node(&format!("client-{number}"), address, {
             let result = Arc::clone(&result);
             move || {
-                let (commands, result) = (commands.clone(), Arc::clone(&result));
+                let commands = commands.clone();
+                let result = Arc::clone(&result);
                 async move {
                     let answer = send_command(node, &commands).await;
                     result.get_or_init(|| answer);

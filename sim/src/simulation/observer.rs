@@ -112,7 +112,8 @@ const SERVES: &str = "serves";
 
 fn format_brief(brief: &CompactDetail, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
     let [shard, replica, index, round, proposer, digest] = brief.numbers;
-    let (slot, ballot) = (LogIndex(index), Ballot { round, replica: ReplicaId(proposer) });
+    let slot = LogIndex(index);
+    let ballot = Ballot { round, replica: ReplicaId(proposer) };
     let fact = match brief.word {
         ACCEPTS => Fact::AcceptDurable { slot, ballot, digest },
         COMMITS => Fact::Chosen { slot, digest },

@@ -72,7 +72,8 @@ async fn run<C: AuxiliaryClient>(number: usize) {
 
 async fn run_random<C: AuxiliaryClient>(world: &World, client: &mut C, number: usize) {
     let mut random = Random::new(world.plan.seed, &format!("{} {number}", C::ROLE));
-    let (mut node, mut session) = (0, None);
+    let mut node = 0;
+    let mut session = None;
     loop {
         let rest = Duration::from_micros(client.rest_us(&mut random).max(1));
         let due_ns = simulated::now_ns() + rest.as_nanos() as u64;

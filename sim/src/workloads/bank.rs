@@ -111,10 +111,12 @@ impl<const IS_CACHED: bool> NamedClient for Client<IS_CACHED> {
 
 impl Step<'_> {
     async fn act(&mut self, verb: &str, operand: u64) -> Option<()> {
-        let (world, first) = (self.world, self.first);
+        let world = self.world;
+        let first = self.first;
         let from = first + operand % ACCOUNT_COUNT;
         let to = first + (from + 1 + operand / ACCOUNT_COUNT % (ACCOUNT_COUNT - 1)) % ACCOUNT_COUNT;
-        let (a, b) = (name(from), name(to));
+        let a = name(from);
+        let b = name(to);
         let [debit, credit] = [VERSION - operand as i64, VERSION + operand as i64];
         let all = Vec::from_iter(first..first + ACCOUNT_COUNT);
         match verb {
@@ -230,7 +232,8 @@ impl Step<'_> {
         &mut self,
         [(from, debit), (to, credit)]: [(u64, i64); 2],
     ) -> Option<()> {
-        let (a, b) = (name(from), name(to));
+        let a = name(from);
+        let b = name(to);
         self.ask(&format!("WATCH {a} {b}"), &[]).await?;
         // A script always runs on the current state.
         let old = self
@@ -251,7 +254,8 @@ impl Step<'_> {
 
     /// Writes one account under the condition that another, which is only watched, keeps its value.
     async fn bump_if_unchanged(&mut self, watched: u64, written: u64) -> Option<()> {
-        let (a, b) = (name(watched), name(written));
+        let a = name(watched);
+        let b = name(written);
         self.ask(&format!("WATCH {a}"), &[]).await?;
         let old =
             self.ask(&format!("EVAL_RO \"return redis.call('get', KEYS[1])\" 1 {a}"), &[]).await?;
@@ -281,7 +285,8 @@ impl Step<'_> {
         let keyspace = if has_ranges(self.world) { "bank" } else { "default" };
         let begin = format!("EVENKEEL KEYSPACE SNAPSHOT {keyspace} ALL");
         let Reply::Array(snapshots) = self.session.ask(&begin, 1).await? else { return None };
-        let (names, mut values) = (names(0), Vec::new());
+        let names = names(0);
+        let mut values = Vec::new();
         for snapshot in snapshots {
             let Reply::Map(fields) = snapshot else { panic!("a snapshot is a map") };
             let Some((_, Reply::Bulk(token))) = fields.first() else {

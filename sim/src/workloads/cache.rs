@@ -195,7 +195,8 @@ impl Client {
         wait_us: u64,
     ) -> Option<Session> {
         let (set, changes) = self.request(cache_command, index);
-        let (old, new) = (self.keys[index].1, changes[0].1);
+        let old = self.keys[index].1;
+        let new = changes[0].1;
         let writing = runtime::spawn(async move {
             runtime::sleep(Duration::from_micros(wait_us)).await;
             other.exchange(&[set]).await.is_ok_and(|replies| replies == [Reply::OK])
@@ -206,7 +207,8 @@ impl Client {
         let replies = session.exchange(&[many, words(&["GET", &self.key(index)])]).await;
         let is_new = |reply: &Reply| new.is_some_and(|new| *reply == Reply::bulk(self.value(new)));
         if let Ok([Reply::Array(many), second]) = replies.as_deref() {
-            let (first, are_new) = (&many[0], [is_new(&many[0]), is_new(second)]);
+            let first = &many[0];
+            let are_new = [is_new(&many[0]), is_new(second)];
             if are_new == [true, false] && *second != Reply::Null {
                 self.fail(world, "returned a value and then an older one on the same connection");
             }
@@ -290,7 +292,8 @@ impl Client {
                 (words(&["RENAME", &key(index), &key(to)]), changes)
             }
             CacheCommand::Set { count, version } => {
-                let (mut command, mut changes) = (words(&["MSET"]), Vec::new());
+                let mut command = words(&["MSET"]);
+                let mut changes = Vec::new();
                 for (index, version) in (index..KEY_COUNT).take(count).zip(version..) {
                     let name = (self.keys[index].0, version);
                     command.extend(words(&[&key(index), &self.value(name)]));

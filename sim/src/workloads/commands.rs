@@ -93,7 +93,8 @@ async fn run(workload: NamedWorkload, number: u32) {
     if world.script.is_none() {
         return run_random(world, &mut client).await;
     }
-    let (is_own, connector) = (|it: &DecisionRecord| it.client == number, client.clone());
+    let is_own = |it: &DecisionRecord| it.client == number;
+    let connector = client.clone();
     let connect = async |node| connector.connect(world, node).await;
     let send = async |session, record: &DecisionRecord| {
         let Some(commands) = text::parse(&record.steps) else {
@@ -106,12 +107,14 @@ async fn run(workload: NamedWorkload, number: u32) {
 }
 
 async fn run_random(world: &World, client: &mut Client) {
-    let (workload, number) = (client.workload, client.number);
+    let workload = client.workload;
+    let number = client.number;
     let mut random = Random::new(world.plan.seed, &format!("{} {number}", workload.name()));
     let mix = Mix::of(world, workload);
     let think_us = if client.only_reads() { mix.think_us.min(30_000) } else { mix.think_us };
     let think_us = think_us * u64::from(workload.clients_times(&world.plan.knobs));
-    let (mut node, mut session) = (0, None);
+    let mut node = 0;
+    let mut session = None;
     loop {
         let rest = Duration::from_micros(1 + random.below(world.bursts.think_us(think_us)));
         let due_ns = simulated::now_ns() + rest.as_nanos() as u64;
@@ -195,7 +198,9 @@ async fn until_answered(world: &World, client: &mut Client, commands: &[Command]
 
 /// Checks the history of each group so far.
 pub(crate) fn verify(world: &World) {
-    let (mut checked_count, mut undecided_count, mut violations) = (0, 0, Vec::new());
+    let mut checked_count = 0;
+    let mut undecided_count = 0;
+    let mut violations = Vec::new();
     let histories = &world.commands.borrow().histories;
     for (first, history) in histories.values() {
         let workload = NamedWorkload::of_client(*first).expect("a workload has started the group");

@@ -156,7 +156,9 @@ async fn list(world: &World, session: &mut Session, count: Option<u64>) -> Optio
 }
 
 async fn scan(world: &World, session: &mut Session, count: u64) -> Option<Vec<Reply>> {
-    let (mut listed, mut cursor, count) = (Vec::new(), "0".to_owned(), count.to_string());
+    let mut listed = Vec::new();
+    let mut cursor = "0".to_owned();
+    let count = count.to_string();
     loop {
         let reply = ask(world, session, &["SCAN", &cursor, "COUNT", &count]).await.ok()?;
         let Ok([next, keys]) = <[Reply; 2]>::try_from(items(reply)) else {

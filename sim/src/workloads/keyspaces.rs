@@ -112,7 +112,8 @@ async fn run_random(world: &World, client: &mut Client, number: u32) {
     let workload = client.workload;
     let is_admin = number == workload.clients().start;
     let mut random = Random::new(world.plan.seed, &format!("{} {number}", workload.name()));
-    let (mut node, mut connection) = (0, None);
+    let mut node = 0;
+    let mut connection = None;
     let usual_us = THINK_US * u64::from(workload.clients_times(&world.plan.knobs));
     loop {
         let is_creating = || {
@@ -198,7 +199,8 @@ fn draw_pipeline(
     is_uniform: bool,
     random: &mut Random,
 ) -> String {
-    let (key, length) = (random.below(key_count), *random.pick(&[1, 1, 1, 2, 4]));
+    let key = random.below(key_count);
+    let length = *random.pick(&[1, 1, 1, 2, 4]);
     if random.below(16) == 0 {
         let [second, third] = [1, 2].map(|step| (key + step * 7) % key_count);
         return format!("{keyspace} MULTI;GETSET {key};MSET {second} {third};MGET {third} {key}");
@@ -223,7 +225,8 @@ fn draw_pipeline(
 /// Draws a pipeline of the commands that the typed API has.
 fn draw_batch((keyspace, key_count): (u8, u64), random: &mut Random) -> String {
     let all = Vec::from_iter(TYPED_CALLS.iter().flat_map(|(_, verbs)| *verbs).copied());
-    let (key, length) = (random.below(key_count), *random.pick(&[1, 1, 1, 2, 4]));
+    let key = random.below(key_count);
+    let length = *random.pick(&[1, 1, 1, 2, 4]);
     let mut verbs = Vec::from_iter((0..length).map(|_| *random.pick(&all)));
     if verbs.contains(&"SCAN") {
         verbs = vec!["SCAN"]; // A batch cannot contain a scan.

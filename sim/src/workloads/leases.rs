@@ -131,7 +131,8 @@ async fn invalidate(
     form: &str,
 ) -> Option<()> {
     world.source.borrow_mut().versions[key] += 1;
-    let (version, delete) = (world.source.borrow().versions[key], format!("DEL {}", name(key)));
+    let version = world.source.borrow().versions[key];
+    let delete = format!("DEL {}", name(key));
     let reply = match form {
         "across" => session.ask_as("multi", &format!("GET {}\n{delete}", name(key ^ 1))).await?,
         _ => session.ask_as(form, &delete).await?,

@@ -83,13 +83,15 @@ async fn run<C: NamedClient>(number: u32) {
     } else {
         run_random(world, &mut client, number).await;
     }
-    let (name, count) = (C::WORKLOAD.name(), client.checked_count());
+    let name = C::WORKLOAD.name();
+    let count = client.checked_count();
     world.note(&format!("client {number} of {name} checked {count} results"));
 }
 
 async fn run_random<C: NamedClient>(world: &World, client: &mut C, number: u32) {
     let mut random = Random::new(world.plan.seed, &format!("{} {number}", C::WORKLOAD.name()));
-    let (mut node, mut session) = (0, None);
+    let mut node = 0;
+    let mut session = None;
     let think_us = C::THINK_US * u64::from(C::WORKLOAD.clients_times(&world.plan.knobs));
     loop {
         let rest = Duration::from_micros(1 + random.below(world.bursts.think_us(think_us)));

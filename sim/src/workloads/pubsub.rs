@@ -166,8 +166,8 @@ async fn find_disorder(world: &World) -> Option<Vec<u64>> {
     );
     let mut writers = Vec::new();
     for node in (0..6).map(|it| it % world.hosts.len()) {
-        let (mut session, lines) =
-            (PushSession::connect(world, node, &[]).await?, script.repeat(8));
+        let mut session = PushSession::connect(world, node, &[]).await?;
+        let lines = script.repeat(8);
         writers.push(async move { session.ask(&lines, 8).await });
     }
     for writer in Vec::from_iter(writers.into_iter().map(runtime::spawn)) {

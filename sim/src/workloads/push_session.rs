@@ -41,10 +41,11 @@ impl PushSession {
         (node, address): (NodeIndex, SocketAddr),
         greeting: &[String],
     ) -> Option<PushSession> {
-        let (limit, opened_ns) = (world.patience(), simulated::now_ns());
+        let limit = world.patience();
+        let opened_ns = simulated::now_ns();
         let stream = runtime::timeout(limit, TcpStream::connect(address)).await;
-        let ((reader, writer), (pushes, input)) =
-            (stream.ok()?.ok()?.into_split(), Default::default());
+        let (reader, writer) = stream.ok()?.ok()?.into_split();
+        let (pushes, input) = Default::default();
         let mut session = PushSession {
             opened_ns,
             pushes,

@@ -207,7 +207,8 @@ pub(crate) async fn check(world: &Rc<World>) {
 }
 
 async fn check_remaining() {
-    let (world, [first, second, scheduled]) = (&*world(), queues());
+    let world = &*world();
+    let [first, second, scheduled] = queues();
     let lines = format!(
         "MULTI\nLRANGE {first} 0 -1\nLRANGE {second} 0 -1\nZRANGE {scheduled} 0 -1\nXRANGE {} - +\nEXEC",
         stream::key()

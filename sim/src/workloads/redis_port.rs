@@ -84,7 +84,8 @@ impl Client {
         flushes: bool,
     ) -> Option<()> {
         let [first, second] = [one, two].map(|node| runtime::spawn(self.load(node)));
-        let (first, second) = (first.await??, second.await??);
+        let first = first.await??;
+        let second = second.await??;
         if flushes {
             change(two, "SCRIPT FLUSH", &mut self.has_unknown_flush).await?;
         }
@@ -97,7 +98,8 @@ impl Client {
             return None;
         }
         if found[..2].contains(&Reply::Integer(flushes.into())) {
-            let (node, state) = (host_name(reader), if flushes { "flushed" } else { "loaded" });
+            let node = host_name(reader);
+            let state = if flushes { "flushed" } else { "loaded" };
             Self::fail(
                 world,
                 format!("{node} returned {found:?} for `{query}`, but the first two were {state}"),

@@ -26,7 +26,8 @@ pub(crate) async fn replay<Session>(
     connect: impl AsyncFn(NodeIndex) -> Option<Session>,
     mut ask: impl AsyncFnMut(Session, &DecisionRecord) -> Option<Session>,
 ) {
-    let (mut node, mut session) = (0, None);
+    let mut node = 0;
+    let mut session = None;
     for record in world.script.iter().flatten().filter(|record| is_own(record)) {
         if record.is_connect() {
             sleep_until(record.at_ns).await;

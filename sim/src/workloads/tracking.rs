@@ -78,7 +78,8 @@ pub(crate) fn start_all(simulation: &World) {
 }
 
 async fn listen(node: NodeIndex) {
-    let (world, mut session) = (&*world(), None::<PushSession>);
+    let world = &*world();
+    let mut session = None::<PushSession>;
     while world.asks.get() {
         session = match session {
             Some(mut open) => open.ask("PING", 1).await.map(|_| open),
@@ -118,8 +119,8 @@ impl NamedClient for Client {
         (verb, operand): (&str, u64),
     ) -> Option<()> {
         keyspaces::select(world, session, self.keyspace).await?;
-        let (key, form) =
-            (operand % KEY_COUNT, FORMS[(operand / KEY_COUNT) as usize % FORMS.len()]);
+        let key = operand % KEY_COUNT;
+        let form = FORMS[(operand / KEY_COUNT) as usize % FORMS.len()];
         if self.mode.is_none() {
             session.ask_as(form, &self.command(key, usize::from(verb == "change"))).await?;
             let read = self.read(session, key, "plain").await?;
@@ -178,7 +179,8 @@ impl Client {
     }
 
     fn command(&self, key: u64, column: usize) -> String {
-        let (name, template) = (self.name(key), CHANGES[key as usize % CHANGES.len()][column]);
+        let name = self.name(key);
+        let template = CHANGES[key as usize % CHANGES.len()][column];
         let parts = [
             ("$n", format!("{name}near")),
             ("$f", format!("{PREFIX}a{key}far")),

@@ -82,10 +82,12 @@ async fn run(number: u32) {
 }
 
 async fn run_random(world: &World, client: &mut Client) {
-    let (plan, number) = (&world.plan, client.number);
+    let plan = &world.plan;
+    let number = client.number;
     let mut random = Random::new(plan.seed, &format!("{} {number}", WORKLOAD.name()));
     let mut workload = Workload::new(random.child("requests"), number, plan.knobs.padding);
-    let (mut node, mut session) = (0, None);
+    let mut node = 0;
+    let mut session = None;
     loop {
         let think_us = plan.think.max(THINK_MIN).as_micros() as u64;
         let rest = Duration::from_micros(1 + random.below(think_us));
@@ -145,7 +147,8 @@ impl Client {
         object: usize,
         Request { mut steps, shape }: Request,
     ) -> Option<Session> {
-        let (key, mut guard) = ((object, steps.first()?.0), Condition::Always);
+        let key = (object, steps.first()?.0);
+        let mut guard = Condition::Always;
         if shape == Shape::Guarded {
             if !self.seen.contains_key(&key) {
                 let get = [(key.1, Action::Get)];
@@ -214,7 +217,8 @@ impl Client {
         let required = |version: &Option<u64>| version.ok_or("the response has no version");
         let seen = match (result, action) {
             (Ok(Response::Get { item: Some((value, version)), .. }), _) => {
-                let (version, value) = (required(version)?, Value::from(value.as_str()));
+                let version = required(version)?;
+                let value = Value::from(value.as_str());
                 checker.read(key, began, (version, &value))?;
                 Some((version, value))
             }

@@ -56,12 +56,16 @@ impl Checker {
             self.record_unknown(command);
             return Ok(());
         }
-        let (mut states, mut others) = (BTreeSet::new(), Vec::new());
+        let mut states = BTreeSet::new();
+        let mut others = Vec::new();
         for state in &self.states {
             let mut choices = Choices::default();
             loop {
-                let (state, context, choices) = (state.clone(), &self.context, &mut choices);
-                let (observed, is_unspecified) = (reply, false);
+                let state = state.clone();
+                let context = &self.context;
+                let choices = &mut choices;
+                let observed = reply;
+                let is_unspecified = false;
                 let mut evaluation =
                     Evaluation { state, context, time, observed, choices, is_unspecified };
                 let expected = commands::receive(&mut evaluation, command);
@@ -80,7 +84,8 @@ impl Checker {
             }
         }
         if states.is_empty() {
-            let (command, reply) = (command.clone(), reply.clone());
+            let command = command.clone();
+            let reply = reply.clone();
             let expected = others.iter().map(ToString::to_string).collect();
             return Err(Mismatch { command, reply, expected });
         }
@@ -199,7 +204,8 @@ impl Checker {
 impl fmt::Display for Mismatch {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let expected: Vec<&str> = self.expected.iter().map(String::as_str).collect();
-        let (command, expected) = (text::print_command(&self.command), expected.join(" or "));
+        let command = text::print_command(&self.command);
+        let expected = expected.join(" or ");
         write!(formatter, "`{command}` returned {}, but the model expects {expected}", self.reply)
     }
 }

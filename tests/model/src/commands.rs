@@ -109,7 +109,9 @@ const fn write(name: &'static str, arity: i8, arguments: &'static str, apply: Ap
 
 /// The model uses neither the id, the version nor the summary.
 const fn declare(name: &'static str, arity: i8, flags: u16) -> CommandInfo {
-    let (id, keys, group) = (Name::Get, KeyPositions { first: 1, last: 1, step: 1 }, Group::String);
+    let id = Name::Get;
+    let keys = KeyPositions { first: 1, last: 1, step: 1 };
+    let group = Group::String;
     CommandInfo { name, id, arity, flags, keys, group, since: "", summary: "", subcommands: &[] }
 }
 
@@ -263,7 +265,8 @@ fn can_be_queued(evaluation: &Evaluation<'_>, command: &[Vec<u8>]) -> bool {
 }
 
 fn has_valid_arguments(evaluation: &Evaluation<'_>, command: &[Vec<u8>]) -> bool {
-    let (state, choices) = (State::default(), &mut Choices::default());
+    let state = State::default();
+    let choices = &mut Choices::default();
     !matches!(apply(&mut Evaluation { state, choices, ..*evaluation }, command), Err(Rejected))
 }
 
@@ -313,7 +316,8 @@ struct Options<'a>(Vec<(&'static str, &'a [u8])>);
 impl<'a> Options<'a> {
     /// Parses `words` as any sequence of the options in `syntax`; see `Model::options`.
     fn parse(words: &'a [Vec<u8>], syntax: &[&'static str]) -> Result<Options<'a>, Failure> {
-        let (mut words, mut options) = (words.iter(), Vec::new());
+        let mut words = words.iter();
+        let mut options = Vec::new();
         while let Some(word) = words.next() {
             let mut known = syntax.iter().map(|all| all.split_once(' ').unwrap_or((all, "")));
             let found = known.find(|(keyword, _)| word.eq_ignore_ascii_case(keyword.as_bytes()));

@@ -152,7 +152,8 @@ impl Generator {
     /// Draws one command that writes, deletes or reads many keys of one hash tag.
     pub fn draw_bulk(&mut self) -> Command {
         let name = self.pick(&["MSET", "MSET", "MSET", "MSET", "DEL", "MGET", "MGET"]);
-        let (tag, first) = (self.below(self.keys.len()), self.below(self.options.keys_per_tag));
+        let tag = self.below(self.keys.len());
+        let first = self.below(self.options.keys_per_tag);
         let mut command = vec![name.into()];
         for index in first..first + BULK_KEY_COUNT {
             command.push(self.keys[tag][index % self.options.keys_per_tag].clone());
@@ -234,7 +235,8 @@ impl Generator {
     /// Returns a `WATCH` of `key` and the commands around it. Some change the key and restore it.
     fn watch_and_change(&mut self, key: &[u8]) -> Vec<Command> {
         let on_key = |name: &str| vec![name.into(), key.to_vec()];
-        let (watch, delete) = (on_key("WATCH"), on_key("DEL"));
+        let watch = on_key("WATCH");
+        let delete = on_key("DEL");
         let set = match self.scope {
             Scope::Collections(kind) => self.fill(key, kind),
             Scope::Extras(topic) => self.fill_extra(key, topic),
@@ -299,7 +301,8 @@ impl Generator {
     }
 
     fn key_of(&mut self, tag: usize) -> Vec<u8> {
-        let (string_count, count) = (self.options.keys_per_tag, self.keys[tag].len());
+        let string_count = self.options.keys_per_tag;
+        let count = self.keys[tag].len();
         let index = match self.scope {
             Scope::Strings => self.below(string_count),
             Scope::Collections(_) => string_count + self.below(count - string_count),

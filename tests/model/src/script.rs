@@ -45,7 +45,8 @@ pub fn is_stopped(command: &[Vec<u8>]) -> bool {
 
 /// Returns the commands that `wrap` was given.
 pub(crate) fn unwrap(command: &[Vec<u8>]) -> Option<Vec<Command>> {
-    let (mut rest, mut commands) = (&arguments(command)?[1..], Vec::new());
+    let mut rest = &arguments(command)?[1..];
+    let mut commands = Vec::new();
     while let [count, words @ ..] = rest {
         let (command, later) = words.split_at_checked(number(count)?)?;
         commands.push(command.to_vec());

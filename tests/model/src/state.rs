@@ -246,7 +246,8 @@ impl Evaluation<'_> {
         let Value::Hash(hash) = &mut entry.value else { return false };
         let count = hash.len();
         hash.retain(|_, field| !self.is_expired(field));
-        let (has_changed, is_empty) = (hash.len() < count, hash.is_empty());
+        let has_changed = hash.len() < count;
+        let is_empty = hash.is_empty();
         if has_changed {
             self.allow_abort(key);
             self.state.keys.insert(key.into(), Rc::new(entry.clone()));

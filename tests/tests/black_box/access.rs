@@ -130,7 +130,8 @@ fn monitor_shows_no_credential_and_hot_keys_only_what_a_user_may_list() {
         { "permissions": ["monitor"], "keyspace": "*" },
         { "permissions": ["scan"], "keyspace": "default", "prefix": "own:" },
     ]);
-    let (key, monitor) = (create_user(&node, "tenant", &grants), &mut log_in(&node, ADMIN_KEY));
+    let key = create_user(&node, "tenant", &grants);
+    let monitor = &mut log_in(&node, ADMIN_KEY);
     assert_eq!(code(&monitor.ask("MONITOR")), "");
     let admin = &mut log_in(&node, ADMIN_KEY);
     let commands = "HELLO 2 AUTH admin $, AUTHH $, AUTH a b $, ACL SETUSER a >$, CONFIG SET requirepass $, \

@@ -44,7 +44,9 @@ impl Writers {
         let stop = Arc::new(AtomicBool::new(false));
         let all = (0..WRITER_COUNT).map(|writer| {
             let settled = Arc::new(AtomicU64::new(0));
-            let (ports, stop, shared) = (ports.to_vec(), Arc::clone(&stop), Arc::clone(&settled));
+            let ports = ports.to_vec();
+            let stop = Arc::clone(&stop);
+            let shared = Arc::clone(&settled);
             let thread = thread::spawn(move || write_until(writer, &ports, &stop, &shared));
             Writer { settled, thread }
         });
@@ -77,7 +79,8 @@ fn write_until(writer: usize, ports: &[u16], stop: &AtomicBool, settled: &Atomic
         };
         let number = written.sent + 1;
         written.sent = number;
-        let (key, value) = (key_of(writer, number), number.to_string());
+        let key = key_of(writer, number);
+        let value = number.to_string();
         match resp.call(&[b"SET", key.as_bytes(), value.as_bytes()]) {
             Ok(Reply::Simple(text)) if text == "OK" => (),
             Ok(_) => written.unknown.push(number),
@@ -126,12 +129,14 @@ fn address(cluster: &Cluster, node: u16) -> String {
 }
 
 fn create(cluster: &Cluster, node: u16, file: &Path) -> CommandResult {
-    let (address, file) = (address(cluster, node), file.to_str().unwrap());
+    let address = address(cluster, node);
+    let file = file.to_str().unwrap();
     run(&["snapshot", "create", "--to", file, "--address", &address, "--output", "json"])
 }
 
 fn restore(cluster: &Cluster, file: &Path, more: &[&str]) -> CommandResult {
-    let (address, file) = (address(cluster, 1), file.to_str().unwrap());
+    let address = address(cluster, 1);
+    let file = file.to_str().unwrap();
     let mut words = vec!["snapshot", "restore", file, "--address", &address, "--output", "json"];
     words.extend(more);
     run(&words)
@@ -398,12 +403,14 @@ fn backups_of_a_single_node_handle_pipes_and_failures() {
 /// The target node advertises the client address of a different cluster, as can happen behind a
 /// tunnel, and drops the restore's connection. The restore must not write to the other cluster.
 fn a_restore_writes_only_to_the_target_cluster(other: &Cluster) {
-    let (temp, port) = (TempDir::new(), free_ports(1));
+    let temp = TempDir::new();
+    let port = free_ports(1);
     let file = temp.path.join("large.backup");
     fill(&mut other.connect(1), 100);
     json(&create(other, 1, &file));
     other.connect(1).ask("FLUSHALL");
-    let (peer, client) = (port + 10_000, address(other, 1));
+    let peer = port + 10_000;
+    let client = address(other, 1);
     let nodes = format!("[{{name: node-1, peer: '127.0.0.1:{peer}', client: '{client}'}}]");
     // A value above `limits.bulk_max` makes the node close the connection.
     let settings = [("EVENKEEL_CLUSTER_NODES", &nodes[..]), ("EVENKEEL_LIMITS_BULK_MAX", "4 KiB")];

@@ -66,7 +66,8 @@ fn has_plaintext(file: &[u8]) -> bool {
 #[test]
 fn an_encrypted_backup_has_no_plaintext_and_restores_from_a_file_or_a_pipe() {
     let fixture = Fixture::start();
-    let (file, key) = (fixture.path("backup"), &fixture.key);
+    let file = fixture.path("backup");
+    let key = &fixture.key;
     let created = fixture.snapshot(&["create", "--to", &file, "--backup-key-file", key], b"");
     assert!(!exits_with(0, created).contains("warning"));
     let bytes = fs::read(&file).unwrap();
@@ -96,7 +97,8 @@ fn a_wrong_key_or_a_changed_file_restores_nothing() {
     let fixture = Fixture::start();
     let create =
         || fixture.snapshot(&["create", "--to", "-", "--backup-key-file", &fixture.key], b"").out;
-    let (good, other) = (create(), create());
+    let good = create();
+    let other = create();
     ok(&mut fixture.node.connect(), "FLUSHDB");
     let missing = exits_with(2, fixture.snapshot(&["restore", "-"], &good));
     assert!(missing.contains("no key was given") && missing.contains("--backup-key-file"));
@@ -139,7 +141,8 @@ fn an_export_is_encrypted_with_a_key_and_warns_without_one() {
     signal(source.node.process.id(), "TERM");
     source.node.process.wait().unwrap();
     let target = Fixture::start();
-    let (data, root) = (source.path("data"), source.path("root.key"));
+    let data = source.path("data");
+    let root = source.path("root.key");
     let export = ["export", &data, "--key-file", &root, "--to", "-"];
     let plain = run(&export);
     assert!(has_plaintext(&plain.out) && plain.err.contains("--backup-key-file"), "{}", plain.err);

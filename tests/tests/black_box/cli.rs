@@ -16,7 +16,8 @@ mod secure;
 #[test]
 #[ignore = "ci"]
 fn up_opens_http_and_thrift_ports_and_replaces_a_busy_one() {
-    let (temp, port) = (TempDir::new(), free_ports(3));
+    let temp = TempDir::new();
+    let port = free_ports(3);
     let _busy = TcpListener::bind((Ipv4Addr::LOCALHOST, port + 1_000)).unwrap();
     let cluster = Cluster::start_on(port, &temp.path, 2, &["--set", "cluster.shards=4"]);
     let http = [1, 2].map(|node| cluster.http_port_of(node));
@@ -34,7 +35,8 @@ fn up_opens_http_and_thrift_ports_and_replaces_a_busy_one() {
 #[test]
 #[ignore = "ci"]
 fn up_turns_a_listener_off_or_moves_it_as_told() {
-    let (temp, port) = (TempDir::new(), free_ports(4));
+    let temp = TempDir::new();
+    let port = free_ports(4);
     let thrift = format!("listen.thrift=127.0.0.1:{}", port + 2);
     let settings = ["--set", "listen.http=null", "--set", &thrift, "--set", "cluster.shards=4"];
     let cluster = Cluster::start_on(port, &temp.path, 2, &settings);
@@ -44,7 +46,8 @@ fn up_turns_a_listener_off_or_moves_it_as_told() {
     drop(cluster);
 
     // With three nodes, the first Thrift port is node 3's client port.
-    let (dir, port) = (temp.path.join("three"), port.to_string());
+    let dir = temp.path.join("three");
+    let port = port.to_string();
     let result = run(&["up", "--dir", dir.to_str().unwrap(), "--port", &port, "--set", &thrift]);
     assert_eq!(result.code, Some(2), "{}", result.err);
     assert!(result.err.contains("`listen.thrift`") && !dir.exists(), "{}", result.err);

@@ -87,7 +87,8 @@ fn each_mode_has_its_size_limit() {
 #[ignore = "ci"]
 fn large_collections_work_in_transactions_and_scripts_across_shards() {
     let node = Standalone::start(&[]);
-    let (client, largest) = (&mut node.connect(), incompressible(1, 1 << 20));
+    let client = &mut node.connect();
+    let largest = incompressible(1, 1 << 20);
     check(client, &format!("ZADD a{}", pairs(0..2000, 50)), "2000");
     check(client, "ZUNIONSTORE b 2 a a", "2000");
     check(client, "RENAME b c", "OK");
@@ -127,7 +128,8 @@ fn large_collections_work_in_transactions_and_scripts_across_shards() {
 #[ignore = "ci"]
 fn resp3_has_pairs_and_notifications_name_the_commands() {
     let node = Standalone::start(&["listen.notify_keyspace_events=KA"]);
-    let (client, mut replies) = (&mut node.connect(), String::new());
+    let client = &mut node.connect();
+    let mut replies = String::new();
     check(client, "SUBSCRIBE __keyspace@0__:z", "Array");
     let mut stream = TcpStream::connect(("127.0.0.1", node.resp_port)).unwrap();
     stream.write_all(b"HELLO 3\nZADD z 1.5 a\nZRANGE z 0 0 WITHSCORES\nMULTI\nZPOPMIN z 1\nHGETALL z\nSMEMBERS z\nEXEC\nQUIT\n").unwrap();
@@ -245,7 +247,8 @@ fn values(client: &mut Resp) -> Vec<Reply> {
 #[ignore = "ci"]
 fn collections_survive_a_restart_a_backup_and_an_export() {
     let source = Standalone::start(&[]);
-    let (client, temp) = (&mut source.connect(), TempDir::new());
+    let client = &mut source.connect();
+    let temp = TempDir::new();
     for ((add, _), count) in READS.into_iter().flat_map(|it| [(it, 3), (it, 1500)]) {
         check(client, &format!("{add} {add}{count}{}", pairs(0..count, 40)), "Integer");
     }
@@ -260,7 +263,8 @@ fn collections_survive_a_restart_a_backup_and_an_export() {
         .iter()
         .for_each(|key| check(client, &format!("EXPIRE {key} 9000"), "Integer(1)"));
     let [backup, export] = ["backup", "export"].map(|it| temp.path.join(it).display().to_string());
-    let (expected, address) = (contents(client), format!("127.0.0.1:{}", source.resp_port));
+    let expected = contents(client);
+    let address = format!("127.0.0.1:{}", source.resp_port);
     exits_with(0, run(&["snapshot", "create", "--to", &backup, "--address", &address]));
     let Standalone { mut process, temp: directory, .. } = source;
     crate::binary::signal(process.id(), "TERM");
@@ -268,7 +272,8 @@ fn collections_survive_a_restart_a_backup_and_an_export() {
     exits_with(0, run(&["export", directory.path.join("data").to_str().unwrap(), "--to", &export]));
 
     let node = Standalone::start_in(directory, &[]);
-    let (client, address) = (&mut node.connect(), format!("127.0.0.1:{}", node.resp_port));
+    let client = &mut node.connect();
+    let address = format!("127.0.0.1:{}", node.resp_port);
     for file in [&backup, &export] {
         assert!(contents(client) == expected);
         check(client, "FLUSHDB", "OK");

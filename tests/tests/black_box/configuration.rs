@@ -29,7 +29,8 @@ impl Node {
 
     /// Writes the configuration file, followed by `more`. `~` is the test's directory.
     fn configure(&self, more: &str) {
-        let (resp, peer) = (self.port, self.port + 10_000);
+        let resp = self.port;
+        let peer = self.port + 10_000;
         let text = format!(
             "node: {{ dir: ~/data }}\n\
              listen: {{ resp: 'localhost:{resp}', peer: 'localhost:{peer}' }}\n{more}"

@@ -58,7 +58,8 @@ fn count(port: u16) -> Vec<Reply> {
 
 /// Runs transactions that race with a delete, and returns how many committed.
 fn run_transactions(port: u16, is_done: &AtomicBool) -> i64 {
-    let (mut one, mut other) = (Resp::connect(port).unwrap(), Resp::connect(port).unwrap());
+    let mut one = Resp::connect(port).unwrap();
+    let mut other = Resp::connect(port).unwrap();
     let mut count = 0;
     while !is_done.load(Ordering::Relaxed) {
         other.ask("SET {t}other 1");

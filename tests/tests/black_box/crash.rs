@@ -48,7 +48,8 @@ impl Load {
         let stop = Arc::new(AtomicBool::new(false));
         let writers = (0..WRITER_COUNT)
             .map(|writer| {
-                let (ports, stop) = (ports.to_vec(), Arc::clone(&stop));
+                let ports = ports.to_vec();
+                let stop = Arc::clone(&stop);
                 thread::spawn(move || write_until(writer, &ports, pause, &stop))
             })
             .collect();

@@ -178,7 +178,8 @@ fn keys_that_the_cli_prepared_work_once_authentication_is_on() {
     stdout(cli(port, "auth user set idle"));
     let shop = stdout(cli(port, "auth key create shop --ttl 30d --description web"));
     let operator = stdout(cli(port, "auth key create operator"));
-    let (shop, operator) = (shop.trim(), operator.trim());
+    let shop = shop.trim();
+    let operator = operator.trim();
     let keys = stdout(cli(port, "auth key list"));
     assert!(keys.contains(&shop[3..19]) && !keys.contains(&shop[20..]), "{keys}");
     assert_has(&stdout(cli(port, "auth role list")), "read, write");
@@ -214,7 +215,8 @@ fn keys_that_the_cli_prepared_work_once_authentication_is_on() {
 fn rest_manages_accounts_and_no_secret_is_logged() {
     let node = start_secured(TempDir::new(), &["log.level=debug"]);
     let send = |secret: &str, method: &str, path: &str, body: Value| {
-        let (path, bearer) = (format!("/v1/auth/{path}"), format!("Bearer {secret}"));
+        let path = format!("/v1/auth/{path}");
+        let bearer = format!("Bearer {secret}");
         let body = if body.is_null() { String::new() } else { body.to_string() };
         let headers = [("authorization", &*bearer)];
         http::request(node.http_port, method, &path, &headers, body.as_bytes()).unwrap()
@@ -275,7 +277,8 @@ fn rest_manages_accounts_and_no_secret_is_logged() {
 #[ignore = "ci"]
 fn a_new_admin_key_file_replaces_a_lost_key_without_a_restart() {
     let node = start_secured(TempDir::new(), &[]);
-    let (file, mut old) = (node.path("admin.key"), log_in(node.connect(), ADMIN_KEY));
+    let file = node.path("admin.key");
+    let mut old = log_in(node.connect(), ADMIN_KEY);
     let new_admin = || run(&["auth", "key", "new-admin", file.to_str().unwrap()]);
     assert_has(&new_admin().err, "remove the file first");
     fs::remove_file(&file).unwrap();
@@ -367,7 +370,8 @@ fn no_client_can_see_or_change_the_system_keyspace() {
 #[test]
 #[ignore = "ci"]
 fn accounts_can_stay_out_of_a_backup_and_move_on_their_own() {
-    let (mut old, mut new) = (Nodes::new(1), Nodes::new(1));
+    let mut old = Nodes::new(1);
+    let mut new = Nodes::new(1);
     old.start(0, &[]);
     new.start(0, &[]);
     manage(&mut old.connect(0), "USER SET warehouse read-only");

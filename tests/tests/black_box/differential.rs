@@ -84,7 +84,8 @@ impl Target {
             || ["DELIFEQ k v", "MSETEX 1 k v XX"]
                 .iter()
                 .all(|it| resp.ask(it) == Reply::Integer(0));
-        let (checker, history) = (Checker::new(server, b""), Vec::new());
+        let checker = Checker::new(server, b"");
+        let history = Vec::new();
         Target { name, resp, checker, history, has_field_ttls, has_valkey_9, last_dump: None }
     }
 
@@ -170,7 +171,8 @@ fn evenkeel_and_redis_reply_as_the_model_does() {
         "replay: EVENKEEL_MODEL_SEED={seed} EVENKEEL_MODEL_SEQUENCES={count} \
          cargo test -p evenkeel-tests --test black_box -- --include-ignored differential::"
     );
-    let (data, temp) = (TempDir::new(), TempDir::new());
+    let data = TempDir::new();
+    let temp = TempDir::new();
     let cluster = Cluster::start_with(&data.path, 3, ARGUMENTS);
     let references = start_references(&temp);
     for definition in ["3 REPLICATION paxos", "4 REPLICATION primary-replica"] {
@@ -222,7 +224,8 @@ fn evenkeel_and_redis_reply_as_the_model_does() {
 #[test]
 #[ignore = "ci"]
 fn every_intended_difference_exists() {
-    let (data, temp) = (TempDir::new(), TempDir::new());
+    let data = TempDir::new();
+    let temp = TempDir::new();
     let cluster = Cluster::start_with(&data.path, 1, ARGUMENTS);
     let references = start_references(&temp);
     for difference in Difference::ALL {

@@ -158,7 +158,8 @@ fn the_disk_tier_is_encrypted_and_is_deleted_when_disabled() {
 #[test]
 #[ignore = "ci"]
 fn key_rotation_erases_the_disk_tier() {
-    let (temp, port) = (TempDir::new(), free_ports(1));
+    let temp = TempDir::new();
+    let port = free_ports(1);
     let [old, new, data, superblock] = ["old.key", "new.key", "data", "superblock"]
         .map(|name| temp.path.join(name).to_str().unwrap().to_owned());
     for key in [&old, &new] {
@@ -178,9 +179,11 @@ fn key_rotation_erases_the_disk_tier() {
 #[test]
 #[ignore = "ci"]
 fn a_collection_keeps_its_type_on_disk() {
-    let (temp, port) = (TempDir::new(), free_ports(2));
+    let temp = TempDir::new();
+    let port = free_ports(2);
     let (_node, mut resp) = start(&temp, port, "");
-    let (element, count) = ("x".repeat(10_000), 300);
+    let element = "x".repeat(10_000);
+    let count = 300;
     for key in 0..count {
         resp.ask(&format!("RPUSH {key} {element}"));
         resp.ask(&format!("LLEN {key}"));
@@ -225,7 +228,8 @@ fn values_with_chunks_are_evicted_to_disk_and_changed_afterwards() {
 #[test]
 #[ignore = "ci"]
 fn a_clean_stop_keeps_both_tiers_even_without_warm_restarts_and_a_script_purges_them() {
-    let (temp, port) = (TempDir::new(), free_ports(1));
+    let temp = TempDir::new();
+    let port = free_ports(1);
     let off = [("EVENKEEL_NODE_WARM_RESTART", "false")];
     let (mut node, mut resp) = start_with(&temp, port, &off);
     (0..KEY_COUNT).for_each(|key| set(&mut resp, key, 1));

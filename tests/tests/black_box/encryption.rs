@@ -50,14 +50,16 @@ fn data_is_encrypted_and_opens_only_with_the_current_key() {
     let port = free_ports(1);
     let data = temp.path.join("data");
     let path = |name: &str| temp.path.join(name).to_str().unwrap().to_owned();
-    let (old, new) = (path("old.key"), path("new.key"));
+    let old = path("old.key");
+    let new = path("new.key");
     let id = |file: &str| {
         let result = run(&["key", "show", file]);
         ok(&result).trim().rsplit(' ').next().unwrap().to_owned()
     };
     ok(&run(&["key", "new", &old]));
     ok(&run(&["key", "new", &new]));
-    let (old_id, new_id) = (id(&old), id(&new));
+    let old_id = id(&old);
+    let new_id = id(&new);
     assert_ne!(old_id, new_id);
 
     let node = serve(&temp, port, &[(KEY_FILE, &old)]);

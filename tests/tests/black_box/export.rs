@@ -56,7 +56,8 @@ fn killed_node(temp: &TempDir, environment: &[(&str, &str)]) -> PathBuf {
 fn checkpointed_node(temp: &TempDir) -> PathBuf {
     let (node, mut resp, _) = start(temp, &[]);
     fill(&mut resp);
-    let (data, padding) = (temp.path.join("data"), incompressible(0, 512 * 1024));
+    let data = temp.path.join("data");
+    let padding = incompressible(0, 512 * 1024);
     wait_until("a checkpoint is complete", || {
         resp.call(&[b"SET", b"padding", &padding]).unwrap();
         replay_start(&data).is_some()
@@ -92,7 +93,8 @@ fn damage_chunks(data: &Path, words: &str, start: (u32, u64)) {
     for chunk in records.split("chunk ").skip(1).filter(|chunk| chunk.contains(words)) {
         let fields: Vec<&str> =
             chunk.split_once("at ").unwrap().1.split([':', ',']).take(2).collect();
-        let (number, offset) = (fields[0].parse().unwrap(), fields[1].parse().unwrap());
+        let number = fields[0].parse().unwrap();
+        let offset = fields[1].parse().unwrap();
         if start <= (number, offset) {
             flip_bit(&segment(data, number), offset + 8);
         }
@@ -118,16 +120,19 @@ fn export(data: &Path, to: &Path, more: &[&str]) -> CommandResult {
 /// the numbers of the keys that are missing.
 fn export_and_restore(data: &Path, more: &[&str]) -> (String, Vec<u64>) {
     let temp = TempDir::new();
-    let (file, before) = (temp.path.join("backup"), hashes(data));
+    let file = temp.path.join("backup");
+    let before = hashes(data);
     let exported = export(data, &file, more);
     assert_eq!(exported.code, Some(0), "{}", exported.err);
     assert_eq!(hashes(data), before, "the data directory was modified");
     let (node, mut resp, port) = start(&temp, &[]);
-    let (file, address) = (file.to_str().unwrap(), format!("127.0.0.1:{port}"));
+    let file = file.to_str().unwrap();
+    let address = format!("127.0.0.1:{port}");
     let verified = run(&["snapshot", "verify", file]);
     let restored = run(&["snapshot", "restore", file, "--address", &address, "--replace"]);
     let values = resp.ask_all((0..KEY_COUNT).map(|key| format!("GET k{key}")));
-    let (ttl, deleted) = (resp.ask("TTL volatile"), resp.ask("GET deleted"));
+    let ttl = resp.ask("TTL volatile");
+    let deleted = resp.ask("GET deleted");
     stop(node, "KILL");
     assert_eq!((verified.code, restored.code), (Some(0), Some(0)), "{verified:?} {restored:?}");
     assert!(matches!(ttl, Reply::Integer(1..)), "{ttl:?}");
@@ -190,7 +195,8 @@ fn a_damaged_first_block_loses_no_key() {
 #[ignore = "ci"]
 fn a_damaged_directory_with_a_checkpoint_is_exported() {
     let temp = TempDir::new();
-    let (data, copy) = (checkpointed_node(&temp), temp.path.join("copy"));
+    let data = checkpointed_node(&temp);
+    let copy = temp.path.join("copy");
     for check in [
         a_corrupt_value_is_named_and_all_other_keys_are_exported,
         keys_are_collected_from_the_records_if_the_checkpoint_is_damaged,
@@ -207,7 +213,8 @@ fn a_corrupt_value_is_named_and_all_other_keys_are_exported(data: &Path) {
     assert!(missing.is_empty() && !said.contains("warning"), "{missing:?} {said}");
     for file in hashes(data).into_keys() {
         let bytes = fs::read(&file).unwrap();
-        let (wanted, mut cursor) = (value(7), Cursor::new(&bytes));
+        let wanted = value(7);
+        let mut cursor = Cursor::new(&bytes);
         while cursor.skip_until(wanted[0]).unwrap() != 0 {
             if cursor.fill_buf().unwrap().starts_with(&wanted[1..]) {
                 flip_bit(&file, cursor.position());
@@ -251,7 +258,8 @@ fn an_encrypted_directory_needs_its_key() {
 #[ignore = "ci"]
 fn a_directory_in_use_and_wrong_paths_are_refused() {
     let temp = TempDir::new();
-    let (data, file) = (temp.path.join("data"), temp.path.join("backup"));
+    let data = temp.path.join("data");
+    let file = temp.path.join("backup");
     let (node, _, _) = start(&temp, &[]);
     let in_use = export(&data, &file, &[]);
     stop(node, "TERM");

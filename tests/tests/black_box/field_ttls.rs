@@ -26,7 +26,8 @@ fn wait_until_empty(client: &mut Resp) {
 #[ignore = "ci"]
 fn expired_fields_are_announced_and_freed_in_each_mode() {
     let node = Standalone::start(&[]);
-    let (client, subscriber) = (&mut node.connect(), &mut node.connect());
+    let client = &mut node.connect();
+    let subscriber = &mut node.connect();
     create(client, "ranges", "raft PARTITIONER range");
     create(client, "own", "local");
     check(client, "CONFIG SET notify-keyspace-events Khg", "OK");

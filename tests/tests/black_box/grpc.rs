@@ -57,7 +57,8 @@ fn health_and_reflection_streams_end_at_shutdown() {
 #[test]
 #[ignore = "ci"]
 fn only_health_and_reflection_work_without_a_credential() {
-    let (temp, key) = (TempDir::new(), "a-key-of-at-least-thirty-two-characters");
+    let temp = TempDir::new();
+    let key = "a-key-of-at-least-thirty-two-characters";
     let path = temp.path.join("admin.key");
     fs::write(&path, key).unwrap();
     let setting = format!("auth.admin_key_file={}", path.display());

@@ -123,7 +123,8 @@ fn field(port: u16, command: &str, name: &str) -> String {
 #[ignore = "ci"]
 fn a_missing_member_a_dead_peer_and_a_lost_quorum_are_reported_until_they_end() {
     let nodes = Nodes::new(3);
-    let (_first, second) = (nodes.start(1, &[]), nodes.start(2, &[]));
+    let _first = nodes.start(1, &[]);
+    let second = nodes.start(2, &[]);
     nodes.wait_for_log(1, &["WARN", "waiting for `n3`"]);
     let third = nodes.start(3, &[]);
     nodes.wait_for_end(1, "waiting_for_member");
@@ -154,7 +155,8 @@ fn a_missing_member_a_dead_peer_and_a_lost_quorum_are_reported_until_they_end() 
 #[ignore = "ci"]
 fn nodes_that_cannot_join_are_reported_on_both_sides() {
     let nodes = Nodes::new(3);
-    let (_first, others) = (nodes.start(1, &[]), [2, 3].map(|node| nodes.start(node, &[])));
+    let _first = nodes.start(1, &[]);
+    let others = [2, 3].map(|node| nodes.start(node, &[]));
     nodes.wait_until_healthy();
     drop(others);
     let _empty = [2, 3].map(|node| {
@@ -171,7 +173,8 @@ fn nodes_that_cannot_join_are_reported_on_both_sides() {
 #[ignore = "ci"]
 fn differing_settings_and_a_refused_peer_are_reported_until_they_end() {
     let nodes = Nodes::new(2);
-    let (_first, second) = (nodes.start(1, &[]), nodes.start(2, &["cluster.mode=redirect"]));
+    let _first = nodes.start(1, &[]);
+    let second = nodes.start(2, &["cluster.mode=redirect"]);
     nodes.wait_for_condition(
         "settings_differ",
         "`cluster.mode` is proxy on `n1` and redirect on `n2`",
@@ -215,7 +218,8 @@ fn a_full_disk_is_reported_until_keys_are_deleted() {
     // Compaction can free some space after a refusal, so keep writing.
     wait_until("`INFO` reports refused writes", || {
         number += 1;
-        let (key, value) = (number.to_string(), incompressible(number, 500_000));
+        let key = number.to_string();
+        let value = incompressible(number, 500_000);
         let reply = resp.call(&[b"SET", key.as_bytes(), &value]).unwrap();
         matches!(reply, Reply::Error(text) if text.starts_with("DISKFULL"))
             && write_status() == "err"
@@ -246,7 +250,8 @@ fn info_reports_the_run_the_allocator_and_the_peak_memory() {
     assert!(10_000_000 <= bytes("used_memory_peak"));
     assert_eq!(info("mem_allocator"), "mimalloc");
 
-    let (run_id, node_id) = (info("run_id"), info("node_id"));
+    let run_id = info("run_id");
+    let node_id = info("node_id");
     assert_eq!((run_id.len(), &run_id), (40, &info("run_id")));
     drop(node);
     let _node = nodes.start(1, &[]);
@@ -305,7 +310,8 @@ fn the_status_of_one_node_has_the_conditions_of_another() {
     let small = ["storage.disk_bytes_max=64 MiB"];
     let _running = [nodes.start(1, &[]), nodes.start(2, &[]), nodes.start(3, &small)];
     nodes.wait_until_healthy();
-    let (mut resp, mut number) = (Resp::connect(nodes.port(1)).unwrap(), 0);
+    let mut resp = Resp::connect(nodes.port(1)).unwrap();
+    let mut number = 0;
     wait_until("`n1` knows that the disk of `n3` is full", || {
         if number < 200 {
             number += 1;

@@ -87,8 +87,10 @@ fn an_import_from_the_cluster_itself_is_refused_unless_it_copies_to_another_keys
 #[ignore = "ci"]
 fn another_cluster_is_followed_until_only_its_keys_expire() {
     let dir = TempDir::new();
-    let (source, target) = (Cluster::start_small(&dir.path, 2), Standalone::start(&[]));
-    let (writer, reader) = (&mut source.connect(2), &mut target.connect());
+    let source = Cluster::start_small(&dir.path, 2);
+    let target = Standalone::start(&[]);
+    let writer = &mut source.connect(2);
+    let reader = &mut target.connect();
     writer.ask_all((1..300).map(|number| format!("SET brief:{number} 1 PX {}", 500 * number)));
     writer.ask_all(
         ["XADD jobs 1 f v", "XGROUP CREATE jobs g 0", "XREADGROUP GROUP g c STREAMS jobs >"]

@@ -81,7 +81,8 @@ fn check_database_0_of_cluster_clients(cluster: &Cluster) {
 fn redis_clients_start_in_the_keyspace_of_up_and_the_cli_stays_in_default() {
     let temp = TempDir::new();
     let dir = temp.path.join("cluster");
-    let (path, port) = (dir.to_str().unwrap(), free_ports(3).to_string());
+    let path = dir.to_str().unwrap();
+    let port = free_ports(3).to_string();
     let refusal =
         exits_with(2, run(&["up", "--dir", path, "--port", &port, "--keyspace", "shard"]));
     assert!(refusal.contains("no keyspace `shard`") && !dir.exists(), "{refusal}");
@@ -116,7 +117,8 @@ fn redis_clients_start_in_the_keyspace_of_up_and_the_cli_stays_in_default() {
 #[ignore = "ci"]
 fn data_commands_fail_while_the_keyspace_does_not_exist() {
     let node = Standalone::start(&["listen.resp_keyspace=carts"]);
-    let (mut resp, mut admin) = (node.connect(), node.connect());
+    let mut resp = node.connect();
+    let mut admin = node.connect();
     let missing = "`carts` (from `listen.resp_keyspace`) does not exist";
     for command in ["SET a 1", "FLUSHDB", "WATCH a", "VGET a", "CLUSTER COUNTKEYSINSLOT 1"] {
         expect(&mut resp, command, missing);
@@ -148,10 +150,12 @@ fn a_login_moves_to_the_keyspace_of_the_user_unless_the_client_has_selected_one(
     let key_file = format!("auth.admin_key_file={}", key_file.display());
     let node =
         Standalone::start_in(temp, &["auth.enabled=true", &key_file, "listen.resp_keyspace=cache"]);
-    let (mut resp, mut admin) = (node.connect(), node.connect());
+    let mut resp = node.connect();
+    let mut admin = node.connect();
     let as_admin = format!("AUTH {ADMIN_KEY}");
     leads_to(&mut admin, &as_admin, 1);
-    let (set, shown) = ("EVENKEEL AUTH USER SET shop read-write", r#""keyspace":"shared""#);
+    let set = "EVENKEEL AUTH USER SET shop read-write";
+    let shown = r#""keyspace":"shared""#;
     wait_until("the user exists", || {
         text(&mut admin, &format!("{set} KEYSPACE=shared")).contains(shown)
     });

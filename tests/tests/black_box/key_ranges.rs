@@ -51,7 +51,8 @@ fn ascending_keys_split_and_spread_over_five_nodes_while_one_is_killed() {
         &cluster,
         "keyspace create events --replication raft --partitioner range --split-size 96KiB",
     );
-    let (mut client, backup) = (connect(&cluster, 1), dir.path.join("backup"));
+    let mut client = connect(&cluster, 1);
+    let backup = dir.path.join("backup");
     let keys = Vec::from_iter((0..5_000).map(|it| format!("event:{it:07}")));
     for (batch, part) in keys.chunks(100).enumerate() {
         let set = |key: &String| vec![b"SET".to_vec(), key.clone().into(), vec![b'v'; 100]];
@@ -108,7 +109,8 @@ fn a_split_keeps_values_and_ttls_fails_watches_and_is_exported() {
     assert_eq!(texts(client.ask("KEYRANGE (a [t REV")), ["p", "g"]);
     assert_eq!(client.ask("RENAMENX g p"), Reply::Integer(0));
 
-    let (data, export) = (cluster.config_of(1).with_file_name("data"), dir.path.join("export"));
+    let data = cluster.config_of(1).with_file_name("data");
+    let export = dir.path.join("export");
     cluster.stop();
     let result = run(&["export", data.to_str().unwrap(), "--to", export.to_str().unwrap()]);
     assert_eq!(result.code, Some(0), "{}", result.err);

@@ -80,7 +80,8 @@ fn a_keyspace_of_each_mode_is_created_used_altered_and_dropped() {
     let temp = TempDir::new();
     let cluster = Cluster::start_small(&temp.path, 3);
     assert!(cluster.ready.contains("2 shared (primary-replica)"), "{}", cluster.ready);
-    let (first, last) = (cluster.port_of(1), cluster.port_of(3));
+    let first = cluster.port_of(1);
+    let last = cluster.port_of(3);
     succeed(first, "keyspace create orders --replication paxos --number 9 --default-ttl 1h");
     succeed(first, "keyspace create pages --replication primary-replica --eviction allkeys-lru");
     succeed(first, "keyspace create near --replication local --memory-max 8MiB");
@@ -125,7 +126,8 @@ fn check_spread_ttls(port: u16, keyspace: &str) {
     let ttls = BTreeSet::from_iter(
         resp.ask_all((0..40).map(|key| format!("TTL k{key}"))).into_iter().map(seconds),
     );
-    let (least, most) = (ttls.first().unwrap(), ttls.last().unwrap());
+    let least = ttls.first().unwrap();
+    let most = ttls.last().unwrap();
     assert!((400..750).contains(least) && (750..=1000).contains(most), "{keyspace}: {ttls:?}");
 }
 
@@ -141,7 +143,8 @@ fn all_keyspaces_take_the_same_settings_and_keep_them_through_a_restart() {
     }
     let arguments = Vec::from_iter(settings.iter().flat_map(|setting| ["--set", setting]));
     let cluster = Cluster::start_with(&temp.path, 1, &arguments);
-    let (port, ttls) = (cluster.port, "--default-ttl 1000 --ttl-jitter-percent 50");
+    let port = cluster.port;
+    let ttls = "--default-ttl 1000 --ttl-jitter-percent 50";
     assert_eq!(json(port, "keyspace show shared-3")["memory_bytes_max"], 48 << 20);
     succeed(port, &format!("keyspace alter default {ttls}"));
     succeed(port, &format!("keyspace create carts --replication multi-master {ttls}"));
@@ -181,7 +184,8 @@ fn mistakes_get_an_error_or_a_warning() {
 }
 
 fn bad_input_gets_a_clear_error_and_changes_nothing(cluster: &Cluster) {
-    let (port, before) = (cluster.port, definitions(cluster.port));
+    let port = cluster.port;
+    let before = definitions(cluster.port);
     for (arguments, code, words) in [
         (
             "create a --replication chain",

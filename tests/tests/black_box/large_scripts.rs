@@ -146,7 +146,8 @@ fn contending_transactions_get_their_own_replies_and_errors(cluster: &Cluster) {
             let mut client = cluster.connect(1 + number % 3);
             scope.spawn(move || {
                 for round in 0..5 {
-                    let (key, own) = (format!("{number}:{round}"), number.to_string());
+                    let key = format!("{number}:{round}");
+                    let own = number.to_string();
                     let call: [&[u8]; 6] =
                         [b"EVAL", script, b"2", b"total", key.as_bytes(), own.as_bytes()];
                     let is_overload = |it: &Reply| format!("{it:?}").contains("TRYAGAIN");

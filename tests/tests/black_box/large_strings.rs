@@ -19,10 +19,11 @@ fn each_mode_has_its_size_limit() {
     for (keyspace, max) in
         [("raft", SIZE_MAX), ("ranges", 1 << 20), ("cache", SIZE_MAX), ("shared", SIZE_MAX)]
     {
-        let (path, value) =
-            (format!("/v1/keyspaces/{keyspace}/keys/k"), incompressible(1, max + 8));
+        let path = format!("/v1/keyspaces/{keyspace}/keys/k");
+        let value = incompressible(1, max + 8);
         let put = |size| request(node.http_port, "PUT", &path, &[], &value[..size]).unwrap();
-        let (written, read) = (put(max), request(node.http_port, "GET", &path, &[], b"").unwrap());
+        let written = put(max);
+        let read = request(node.http_port, "GET", &path, &[], b"").unwrap();
         assert_eq!(written.header("etag"), read.header("etag"), "{keyspace}");
         assert_eq!([written.status / 100, put(max + 1).status], [2, 413], "{keyspace}");
         check(client, &format!("SELECT {keyspace}"), "OK");
@@ -38,7 +39,8 @@ fn each_mode_has_its_size_limit() {
 fn the_largest_string_works_from_disk_and_across_shards() {
     let node =
         Standalone::start(&["keyspaces.default.ordered=true", "keyspaces.default.memory_max=4MiB"]);
-    let (client, value) = (&mut node.connect(), incompressible(1, SIZE_MAX));
+    let client = &mut node.connect();
+    let value = incompressible(1, SIZE_MAX);
     client.call(&[b"SET", b"a", &value]).unwrap();
     check(client, "COPY a b", "Integer(1)");
     check(client, "RENAME b {b}2", "OK");
@@ -85,7 +87,8 @@ fn bit_commands_process_only_the_bytes_that_they_need() {
 #[ignore = "ci"]
 fn a_script_reads_many_declared_strings_with_chunks() {
     let node = Standalone::start(&[]);
-    let (client, keys) = (&mut node.connect(), Vec::from_iter((0..270).map(|it| it.to_string())));
+    let client = &mut node.connect();
+    let keys = Vec::from_iter((0..270).map(|it| it.to_string()));
     keys.iter().for_each(|key| check(client, &format!("SETRANGE {key} 32999 x"), "33000"));
     let script = "local n = 0 for _, k in ipairs(KEYS) do n = n + #redis.call('getrange', k, 0, 9) end return n";
     let words = ["EVAL", script, "270"].into_iter().chain(keys.iter().map(String::as_str));

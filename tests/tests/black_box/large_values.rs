@@ -49,7 +49,8 @@ fn a_bitmap_of_a_billion_bits_is_copied_dumped_and_backed_up() {
         assert!(restore(client, "c", &payload).contains("OK"), "{keyspace}");
         ["b", "c"].iter().for_each(|key| check_bitmap(client, key));
     }
-    let (address, file) = (format!("--address=127.0.0.1:{}", node.resp_port), node.path("backup"));
+    let address = format!("--address=127.0.0.1:{}", node.resp_port);
+    let file = node.path("backup");
     exits_with(0, run(&["snapshot", "create", "--to", file.to_str().unwrap(), &address]));
     check(client, "FLUSHDB", "OK");
     exits_with(0, run(&["snapshot", "restore", "--replace", file.to_str().unwrap(), &address]));
@@ -177,7 +178,8 @@ fn a_transaction_takes_a_hundred_thousand_small_commands() {
 #[ignore = "ci"]
 fn a_transaction_flushes_and_refills_a_database_with_one_shard() {
     let node = Standalone::start(&["cluster.shards=4"]);
-    let (client, other) = (&mut node.connect(), &mut node.connect());
+    let client = &mut node.connect();
+    let other = &mut node.connect();
     check(client, "MULTI", "OK");
     check(client, "FLUSHDB", "a database with one shard");
     check(client, "DISCARD", "OK");

@@ -34,7 +34,8 @@ fn a_stall_of_the_own_node_fails_no_transaction_and_a_lost_quorum_is_reported() 
     let temp = TempDir::new();
     let cluster = start(&temp);
     let process = |node| cluster.node_process_id(node).unwrap();
-    let (total, is_done) = (&AtomicUsize::new(0), &AtomicBool::new(false));
+    let total = &AtomicUsize::new(0);
+    let is_done = &AtomicBool::new(false);
     thread::scope(|scope| {
         let workers = Vec::from_iter((0..8).map(|worker| {
             let client = connect(&cluster, 1, "default");

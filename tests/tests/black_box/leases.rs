@@ -155,7 +155,8 @@ fn the_recipes_compute_a_value_once() {
 #[test]
 #[ignore = "ci"]
 fn one_of_200_clients_recomputes_and_no_stale_value_survives_a_failover() {
-    let (dir, port) = (TempDir::new(), free_ports(6).to_string());
+    let dir = TempDir::new();
+    let port = free_ports(6).to_string();
     let result = run(&[
         "bench",
         "leases",
@@ -179,7 +180,8 @@ fn one_of_200_clients_recomputes_and_no_stale_value_survives_a_failover() {
 #[ignore = "ci"]
 fn a_wait_ends_with_its_connection() {
     let node = Standalone::start(&["listen.resp_keyspace=cache"]);
-    let (holder, mut waiter) = (&mut node.connect(), node.connect());
+    let holder = &mut node.connect();
+    let mut waiter = node.connect();
     let token = lease(holder, "k 900000");
     check(&mut waiter, "CLIENT SETNAME waiter", "OK");
     waiter.send("GETLEASE k 900000 BLOCK 900000");

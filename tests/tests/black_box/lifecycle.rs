@@ -43,7 +43,8 @@ fn a_cluster_restarted_on_new_ports_advertises_them() {
     let temp = TempDir::new();
     let redirect = ["--mode", "redirect"];
     let cluster = Cluster::start_with(&temp.path, 3, &redirect);
-    let (old, new) = (cluster.port, free_ports(3));
+    let old = cluster.port;
+    let new = free_ports(3);
     assert_eq!(cluster.stop().code(), Some(0));
 
     let cluster = Cluster::start_on(new, &temp.path, 3, &redirect);
@@ -88,7 +89,9 @@ fn a_slot_with_very_many_keys_is_scanned_in_parts() {
         let reply = nodes[0].ask(&format!("MSET{}", pairs.collect::<String>()));
         assert_eq!(reply, Reply::Simple("OK".to_owned()));
     }
-    let (mut cursor, mut scanned, mut parts) = ("0".to_owned(), Vec::new(), 0);
+    let mut cursor = "0".to_owned();
+    let mut scanned = Vec::new();
+    let mut parts = 0;
     loop {
         let node_index = parts % nodes.len();
         let Reply::Array(reply) = nodes[node_index].ask(&format!("SCAN {cursor} COUNT 10")) else {
@@ -130,7 +133,9 @@ fn in_redirect_mode_each_node_answers_for_its_own_keys() {
         assert!(replies.contains(&Reply::Simple("OK".to_owned())), "{replies:?}");
         written.insert(key.into_bytes());
     }
-    let (mut count, mut listed, mut scanned) = (0, Vec::new(), Vec::new());
+    let mut count = 0;
+    let mut listed = Vec::new();
+    let mut scanned = Vec::new();
     for node in 1..=3 {
         let mut resp = cluster.connect(node);
         let Reply::Integer(size) = resp.ask("DBSIZE") else { panic!("expected an integer reply") };

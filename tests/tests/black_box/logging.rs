@@ -50,7 +50,8 @@ fn audit(port: u16, texts: impl IntoIterator<Item = impl ToString>) {
 }
 
 fn put_level(node: &Standalone, level: &str) -> Response {
-    let (headers, body) = ([("content-type", "application/json")], json!({ "level": level }));
+    let headers = [("content-type", "application/json")];
+    let body = json!({ "level": level });
     let body = body.to_string();
     http::request(node.http_port, "PUT", "/v1/log-level", &headers, body.as_bytes()).unwrap()
 }
@@ -60,7 +61,8 @@ fn level(node: &Standalone) -> Value {
 }
 
 fn dropped_lines(http_port: u16, sink: &str) -> u64 {
-    let (metrics, label) = (http::get(http_port, "/metrics").text(), format!("sink=\"{sink}\""));
+    let metrics = http::get(http_port, "/metrics").text();
+    let label = format!("sink=\"{sink}\"");
     let line = metrics.lines().find(|line| line.contains("dropped") && line.contains(&label));
     line.unwrap().rsplit(' ').next().unwrap().parse::<f64>().unwrap() as u64
 }
@@ -138,7 +140,8 @@ fn the_level_changes_through_rest_and_survives_an_unrelated_reload() {
 #[test]
 #[ignore = "ci"]
 fn the_reason_for_a_failed_start_reaches_the_file() {
-    let (temp, port) = (TempDir::new(), free_ports(2));
+    let temp = TempDir::new();
+    let port = free_ports(2);
     let _busy = TcpListener::bind(("127.0.0.1", port)).unwrap();
     let settings = [
         setting("node.dir", &temp, "data"),
@@ -195,7 +198,8 @@ fn config_check_validates_the_sinks_and_creates_nothing() {
 
 /// Starts an rsyslogd that writes the parsed parts of each message to `received`.
 fn start_rsyslog(program: &Path, dir: &Path, socket: &Path, port: u16) -> Process {
-    let (shown, socket) = (dir.display(), socket.display());
+    let shown = dir.display();
+    let socket = socket.display();
     let config = format!(
         r#"module(load="imuxsock" SysSock.Use="off")
         module(load="imudp")
@@ -220,7 +224,8 @@ fn start_rsyslog(program: &Path, dir: &Path, socket: &Path, port: u16) -> Proces
 fn rsyslog_parses_the_lines_on_each_transport_and_the_sink_reconnects() {
     let Some(rsyslogd) = program("rsyslogd") else { return };
     // `free_ports` reserves a range by binding its first port for UDP.
-    let (temp, port) = (TempDir::new(), free_ports(2) + 1);
+    let temp = TempDir::new();
+    let port = free_ports(2) + 1;
     // The path of a socket must be short.
     let socket = std::env::temp_dir().join(format!("evenkeel-syslog-{port}"));
     let received = temp.path.join("received");
@@ -271,7 +276,8 @@ fn an_otlp_receiver_decodes_the_records_over_https_after_a_retry() {
     let (Some(python), Some(openssl)) = (python_program("python"), program("openssl")) else {
         return;
     };
-    let (temp, port) = (TempDir::new(), free_ports(1));
+    let temp = TempDir::new();
+    let port = free_ports(1);
     create_certificates(&openssl, &temp.path);
     fs::write(temp.path.join("headers"), "Authorization: Bearer s3cret\n").unwrap();
     let paths = ["received", "cert.pem", "key.pem"].map(|name| temp.path.join(name));
@@ -310,7 +316,8 @@ fn an_otlp_receiver_decodes_the_records_over_https_after_a_retry() {
 #[ignore = "ci"]
 fn stalled_sinks_do_not_block_the_node_and_dropped_lines_are_counted_and_reported() {
     const LINE_COUNT: u64 = 12_000;
-    let (temp, port) = (TempDir::new(), free_ports(4));
+    let temp = TempDir::new();
+    let port = free_ports(4);
     // Nothing reads the pipe or accepts the connection.
     let _receiver = TcpListener::bind(("127.0.0.1", port + 3)).unwrap();
     let mut command = command();
@@ -332,7 +339,8 @@ fn stalled_sinks_do_not_block_the_node_and_dropped_lines_are_counted_and_reporte
 
     let stderr = BufReader::new(node.stderr.take().unwrap());
     let lines = stderr.lines().map(|line| parse(&line.unwrap()));
-    let (mut written, mut reported) = (0, None);
+    let mut written = 0;
+    let mut reported = None;
     for line in lines {
         written += u64::from(line["target"] == "audit");
         if line["fields"]["sink"] == "stderr" {

@@ -90,7 +90,8 @@ fn commands_that_change_nothing_give_the_true_reason() {
 /// Writes the configuration of a fourth node, and returns its path and client port.
 fn configure_fourth(cluster: &Cluster, temp: &Path) -> (PathBuf, u16) {
     let port = free_ports(1);
-    let (first, first_peer) = (cluster.port_of(1), cluster.port_of(1) + 10_000);
+    let first = cluster.port_of(1);
+    let first_peer = cluster.port_of(1) + 10_000;
     let text = fs::read_to_string(cluster.config_of(1)).unwrap();
     let text = text
         .replacen("name: node-1", "name: node-4", 1)

@@ -121,7 +121,8 @@ fn mset_is_atomic_in_a_full_cache_without_eviction() {
     ];
     let (node, mut resp) = start(&temp, &settings);
     assert_eq!(resp.ask("SELECT 1"), ok());
-    let (old, new) = (vec![b'o'; 400_000], vec![b'n'; 400_000]);
+    let old = vec![b'o'; 400_000];
+    let new = vec![b'n'; 400_000];
     assert_eq!(resp.call(&[b"SET", b"k", &old]).unwrap(), ok());
     let refusal = resp.call(&[b"MSET", b"a", &new, b"k", &new]).unwrap();
     assert!(matches!(&refusal, Reply::Error(text) if text.starts_with("OOM ")), "{refusal:?}");
@@ -153,7 +154,8 @@ fn unsent_in_kernel(port: u16) -> impl Iterator<Item = usize> {
 #[test]
 #[ignore = "ci"]
 fn clients_that_do_not_read_cannot_exceed_the_client_memory_limit() {
-    let (temp, port) = (TempDir::new(), free_ports(1));
+    let temp = TempDir::new();
+    let port = free_ports(1);
     let node = serve(&temp, port, &[("EVENKEEL_LIMITS_CLIENT_MEMORY_MAX", "64 MiB")]);
     wait_until_serving(port);
     let mut resp = Resp::connect(port).unwrap();

@@ -14,10 +14,8 @@ use crate::standalone::Standalone;
 fn listings_say_what_exists() {
     let node = Standalone::start(&[]);
     create(&mut node.connect(), "orders", "raft PARTITIONER range");
-    let (address, file) = (
-        &*format!("--address=127.0.0.1:{}", node.resp_port),
-        &*node.path("backup").display().to_string(),
-    );
+    let address = &*format!("--address=127.0.0.1:{}", node.resp_port);
+    let file = &*node.path("backup").display().to_string();
     let text = |words: &[&str]| {
         Vec::from_iter(String::from_utf8(run(words).out).unwrap().split_whitespace()).join(" ")
     };
@@ -58,7 +56,8 @@ fn status_cluster_nodes_and_the_console_show_the_same_counts() {
 
             row.and_then(|row| row.split_whitespace().nth(2)) == Some(&member[field].to_string())
         };
-        let (total, members) = (&totals["shards"], members["nodes"].as_array().unwrap());
+        let total = &totals["shards"];
+        let members = members["nodes"].as_array().unwrap();
         status.starts_with(&format!("3 nodes, {total} shards, {total} with a leader"))
             && members
                 .iter()
@@ -101,7 +100,8 @@ fn the_calls_and_the_stops_of_scripts_are_counted() {
 #[test]
 #[ignore = "ci"]
 fn cancelled_calls_leave_their_connection_open() {
-    let (node, [headers, reset, settings, go_away]) = (Standalone::start(&[]), [1, 3, 4, 7]);
+    let node = Standalone::start(&[]);
+    let [headers, reset, settings, go_away] = [1, 3, 4, 7];
     let frame = |kind: u8, stream: u8, payload: &[u8]| {
         [
             &[0, 0, payload.len() as u8, kind, 5 * u8::from(kind == headers), 0, 0, 0, stream],
@@ -118,8 +118,8 @@ fn cancelled_calls_leave_their_connection_open() {
         cancelled.collect(),
         request(201),
     ];
-    let (mut socket, mut head) =
-        (std::net::TcpStream::connect(("127.0.0.1", node.http_port)).unwrap(), [0; 9]);
+    let mut socket = std::net::TcpStream::connect(("127.0.0.1", node.http_port)).unwrap();
+    let mut head = [0; 9];
     socket.write_all(&all.concat()).unwrap();
     while (head[3], head[8]) != (headers, 201) {
         socket.read_exact(&mut head).unwrap();

@@ -127,7 +127,8 @@ fn a_scrape_passes_promtool_and_has_only_documented_metrics() {
 #[ignore = "ci"]
 fn requests_are_counted_by_protocol_class_and_keyspace() {
     let node = start_ready(&[]);
-    let (port, mut client) = (node.http_port, node.connect());
+    let port = node.http_port;
+    let mut client = node.connect();
     pipeline(&mut client, "SET a text; GET a; INCR a; SELECT 1; SET b 1; GET b; GET c; GET c");
     pipeline(&mut client, "GET; KEYS *; PING");
     assert_eq!((put(port, "cache", &[]), put(port, "absent", &[])), (204, 404));
@@ -176,7 +177,8 @@ fn every_counter_agrees_with_its_info_field() {
     let info = String::from_utf8(info).unwrap();
     let mut moved = 0;
     for row in documented_metrics().iter().filter(|row| row[1] == "counter" && !row[3].is_empty()) {
-        let (metric, field) = (&row[0], &row[3]);
+        let metric = &row[0];
+        let field = &row[3];
         // The values of a keyspace are pairs in one field.
         let prefix = format!("{field}{}", if row[2].is_empty() { ':' } else { '=' });
         let values = info.split(['\r', '\n', ',']).filter_map(|it| it.strip_prefix(&prefix));
@@ -204,7 +206,8 @@ fn the_series_of_a_dropped_keyspace_disappear() {
 #[test]
 #[ignore = "ci"]
 fn metrics_need_a_login_and_probes_do_not() {
-    let (temp, key) = (TempDir::new(), "k".repeat(40));
+    let temp = TempDir::new();
+    let key = "k".repeat(40);
     fs::write(temp.path.join("key"), &key).unwrap();
     let key_file = format!("auth.admin_key_file={}", temp.path.join("key").display());
     let node = Standalone::start_in(temp, &["auth.enabled=true", &key_file]);

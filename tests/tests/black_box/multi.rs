@@ -17,7 +17,8 @@ fn fill(client: &mut Resp) {
 fn a_full_keyspace_applies_a_whole_transaction_or_nothing() {
     let node =
         Standalone::start(&["keyspaces.cache.eviction=none", "keyspaces.cache.memory_max=4MiB"]);
-    let (client, large) = (&mut node.connect(), "v".repeat(50_000));
+    let client = &mut node.connect();
+    let large = "v".repeat(50_000);
     for mode in ["primary-replica", "local"] {
         create(client, mode, &format!("{mode} EVICTION none MEMORY-MAX 4194304"));
     }
@@ -45,7 +46,8 @@ fn a_full_keyspace_applies_a_whole_transaction_or_nothing() {
 #[ignore = "ci"]
 fn a_script_does_not_lower_the_size_limit_of_its_transaction() {
     let node = Standalone::start(&[]);
-    let (client, large) = (&mut node.connect(), "v".repeat(1_000_000));
+    let client = &mut node.connect();
+    let large = "v".repeat(1_000_000);
     let sets = String::from_iter((0..12).map(|index| format!("SET {{t}}{index} {large};")));
     for keyspace in ["cache", "shared"] {
         check(client, &format!("SELECT {keyspace}"), "OK");

@@ -89,7 +89,8 @@ fn all_sides_of_a_partition_take_writes_and_converge_after_it_heals() {
     create(cluster.port_of(1), "carts --consistency one --shards 4");
     create(cluster.port_of(1), "latest --conflicts lww --shards 4");
     let clients = |name, level| [1, 2, 3].map(|node| connect(cluster.port_of(node), name, level));
-    let (mut carts, mut latest) = (clients("carts", "default"), clients("latest", "one"));
+    let mut carts = clients("carts", "default");
+    let mut latest = clients("latest", "one");
     ok(&mut clients("carts", "all")[0], "MSET cart empty gone soon");
     types::write_before_partition(&mut clients("carts", "all")[0]);
 

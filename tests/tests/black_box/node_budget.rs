@@ -29,7 +29,8 @@ impl Drop for Reservation {
 
 /// Waits until the calling test may run this many nodes.
 pub(crate) fn reserve(nodes: u16) {
-    let (thread, start) = (std::thread::current(), Instant::now());
+    let thread = std::thread::current();
+    let start = Instant::now();
     let test = thread.name().expect("only a test's own thread starts nodes");
     let budget = NODES_PER_CORE * std::thread::available_parallelism().map_or(1, usize::from);
     let own = OWN.with(|own| own.0.get());

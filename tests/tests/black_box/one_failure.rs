@@ -38,7 +38,8 @@ fn clients_of_a_healthy_node_do_not_notice_a_stall_or_a_crash() {
     let temp = TempDir::new();
     let cluster = Cluster::start_small(&temp.path, 3);
     wait_until_settled(&mut select(&cluster, 1, "shared"));
-    let (total, is_done) = (&AtomicU64::new(0), &AtomicBool::new(false));
+    let total = &AtomicU64::new(0);
+    let is_done = &AtomicBool::new(false);
     thread::scope(|scope| {
         let producers = Vec::from_iter((0..PRODUCER_COUNT).map(|number| {
             let client = select(&cluster, 1, "shared");

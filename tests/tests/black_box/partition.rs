@@ -46,7 +46,8 @@ impl ProxiedCluster {
         };
         for node in 1..=NODE_COUNT {
             let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, cluster.proxy_port(node)));
-            let (network, target) = (Arc::clone(&cluster.network), cluster.peer_port(node));
+            let network = Arc::clone(&cluster.network);
+            let target = cluster.peer_port(node);
             thread::spawn(move || run_proxy(&listener.unwrap(), target, &network));
             cluster.start_node(node);
         }
@@ -61,7 +62,8 @@ impl ProxiedCluster {
     /// Starts a node without waiting for it.
     pub(crate) fn start_node(&mut self, node: u16) {
         let member = |node| {
-            let (peer, client) = (self.proxy_port(node), self.port_of(node));
+            let peer = self.proxy_port(node);
+            let client = self.port_of(node);
             format!(
                 "{{ name: node-{node}, peer: '127.0.0.1:{peer}', client: '127.0.0.1:{client}' }}"
             )
@@ -158,7 +160,8 @@ fn run_proxy(listener: &TcpListener, target_port: u16, network: &Mutex<Network>)
 
 /// Copies bytes in a new thread until either connection ends.
 fn forward(from: &TcpStream, to: &TcpStream) {
-    let (mut from, mut to) = (from.try_clone().unwrap(), to.try_clone().unwrap());
+    let mut from = from.try_clone().unwrap();
+    let mut to = to.try_clone().unwrap();
     to.set_nodelay(true).ok();
     thread::spawn(move || {
         io::copy(&mut from, &mut to).ok();

@@ -63,7 +63,8 @@ fn assert_deep(
 fn pipelines_share_round_trips_and_flushes_through_every_node_in_every_mode() {
     let temp = TempDir::new();
     let cluster = start_with_all_modes(&temp);
-    let (own, next) = (|n: usize| n.to_string(), |n: usize| (n + 1).to_string());
+    let own = |n: usize| n.to_string();
+    let next = |n: usize| (n + 1).to_string();
     for node in 1..=3 {
         for (keyspace, counter) in [("default", "flushes"), ("shared", "forwarded")] {
             let client = &mut connect(&cluster, node, keyspace);
@@ -120,7 +121,8 @@ fn assert_a_failure_affects_no_other_command(cluster: &Cluster, node: u16) {
 }
 
 fn assert_scripts_publish_in_order(cluster: &Cluster, node: u16) {
-    let (mut subscriber, mut client) = (cluster.connect(1), cluster.connect(node));
+    let mut subscriber = cluster.connect(1);
+    let mut client = cluster.connect(node);
     subscriber.ask("SUBSCRIBE events");
     wait_until("the node knows of the subscriber", || {
         client.ask("PUBLISH events first") == Reply::Integer(1)

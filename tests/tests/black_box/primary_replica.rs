@@ -106,7 +106,8 @@ fn failover_keeps_the_data_and_a_restarted_node_is_refilled() {
 fn large_values_take_writes_through_failovers_and_refills() {
     let dir = TempDir::new();
     let cluster = Cluster::start_small(&dir.path, 3);
-    let (client, string) = (&mut select(&cluster, 3, "shared"), incompressible(1, 8 << 20));
+    let client = &mut select(&cluster, 3, "shared");
+    let string = incompressible(1, 8 << 20);
     wait_until_settled(client);
     let keys = ["a", "b", "c", "d"];
     for key in keys {
@@ -208,7 +209,8 @@ fn a_rolling_restart_keeps_hot_keys_and_shards_with_one_copy() {
     let cluster = Cluster::start_small(&dir.path, 3);
     create(&cluster, "single REPLICATION primary-replica REPLICAS 1");
     create(&cluster, "full REPLICATION primary-replica MEMORY-MAX 4194304");
-    let (mut client, value) = (select(&cluster, 1, "full"), "v".repeat(500));
+    let mut client = select(&cluster, 1, "full");
+    let value = "v".repeat(500);
     wait_until_settled(&mut client);
     write_all(&mut select(&cluster, 1, "single"), "value");
     write_all(&mut client, &value);

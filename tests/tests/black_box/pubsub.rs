@@ -187,7 +187,8 @@ fn a_restarted_node_learns_more_subscriptions_than_fit_into_a_frame(cluster: &Cl
     check(&mut cluster.connect(1), "BLPOP q 0.01", "Null");
     signal(cluster.node_process_id(2).unwrap(), "TERM");
     wait_until("the node has stopped", || cluster.node_process_id(2).is_none());
-    let (_process, publisher) = (restart(cluster, 2), &mut cluster.connect(2));
+    let _process = restart(cluster, 2);
+    let publisher = &mut cluster.connect(2);
     for number in [4999, 2500, 0] {
         wait_until("the subscription is known", || {
             publisher.ask(&format!("PUBLISH {number:04000} m")) == Reply::Integer(1)

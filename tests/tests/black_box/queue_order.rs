@@ -36,7 +36,8 @@ fn clients_of_all_nodes_are_served_by_arrival_and_from_their_first_key() {
             if pop.starts_with('X') {
                 check(producer, "XGROUP CREATE q g 0 MKSTREAM", "OK");
             }
-            let (mut workers, mut number) = (block_six(&cluster, keyspace, pop).into_iter(), 0..);
+            let mut workers = block_six(&cluster, keyspace, pop).into_iter();
+            let mut number = 0..;
             for count in [1, 1, 3, 1] {
                 let pushes =
                     number.by_ref().take(count).map(|it| push.replace('#', &it.to_string()));

@@ -15,7 +15,8 @@ fn key(index: usize) -> String {
 
 /// Pages through the test range. Returns `None` if the node is down or has no leader yet.
 fn scan_range(resp: &mut Resp, is_reverse: bool) -> Option<Vec<String>> {
-    let (mut min, mut max) = ("[stays:".to_owned(), "(stays;".to_owned());
+    let mut min = "[stays:".to_owned();
+    let mut max = "(stays;".to_owned();
     let mut keys: Vec<String> = Vec::new();
     loop {
         let mut words = vec!["KEYRANGE", &min, &max, "COUNT", "37"];
@@ -50,7 +51,8 @@ fn a_range_scan_misses_no_key_during_concurrent_writes() {
     let is_running = AtomicBool::new(true);
     thread::scope(|scope| {
         for node in 1..=2 {
-            let (mut resp, is_running) = (cluster.connect(node), &is_running);
+            let mut resp = cluster.connect(node);
+            let is_running = &is_running;
             scope.spawn(move || {
                 for index in (0..KEY_COUNT).cycle() {
                     let name = format!("{}:goes:{node}", key(index * 7 % KEY_COUNT));
@@ -63,7 +65,9 @@ fn a_range_scan_misses_no_key_during_concurrent_writes() {
                 }
             });
         }
-        let (mut walks, mut transient_count, mut node_count) = (0, 0, 3);
+        let mut walks = 0;
+        let mut transient_count = 0;
+        let mut node_count = 3;
         while walks < 60 {
             if walks == 20 && node_count == 3 {
                 cluster.kill_node(3);
@@ -116,7 +120,8 @@ fn check_command_line(cluster: &Cluster) {
 fn a_range_can_start_after_a_maximum_size_key() {
     let temp = TempDir::new();
     let cluster = Cluster::start_with(&temp.path, 1, &["--set", "keyspaces.default.ordered=true"]);
-    let (mut resp, longest) = (cluster.connect(1), "a".repeat(4_096));
+    let mut resp = cluster.connect(1);
+    let longest = "a".repeat(4_096);
     assert_eq!(resp.ask(&format!("MSET {longest} 1 b 2")), Reply::Simple("OK".to_owned()));
     let after = resp.ask(&format!("KEYRANGE ({longest} +"));
     assert_eq!(after, Reply::Array(vec![Reply::Bulk(b"b".to_vec())]));

@@ -59,7 +59,8 @@ fn twelve_nodes_grow_to_fourteen_lose_one_and_heal_under_load() {
     node_budget::reserve(14);
     let ports =
         Vec::from_iter([free_ports(7), free_ports(7)].into_iter().flat_map(|it| it..it + 7));
-    let (dir, port) = (TempDir::new(), ports[0]);
+    let dir = TempDir::new();
+    let port = ports[0];
     let mut nodes = Vec::from_iter((0..12).map(|index| start(&dir, &ports, index)));
     wait_until("twelve nodes have joined", || votes(port).len() == 12);
     cli(port, "cluster rebalancer set --delay 3s --moves-max 16");
@@ -138,7 +139,8 @@ fn an_operator_s_decisions_hold_until_the_next_balance() {
 #[ignore = "ci"]
 fn the_map_changes_after_most_of_its_first_voters_are_lost() {
     node_budget::reserve(7);
-    let (dir, first) = (TempDir::new(), free_ports(7));
+    let dir = TempDir::new();
+    let first = free_ports(7);
     let ports = Vec::from_iter(first..first + 7);
     let mut nodes = Vec::from_iter((0..7).map(|index| Some(start(&dir, &ports, index))));
     let with_role = |port, is_voter: bool| {
@@ -150,7 +152,8 @@ fn the_map_changes_after_most_of_its_first_voters_are_lost() {
     });
     cli(first, "cluster rebalancer wait");
     cli(first, "cluster rebalancer pause");
-    let (voters, port) = (with_role(first, true), ports[with_role(first, false)[0]]);
+    let voters = with_role(first, true);
+    let port = ports[with_role(first, false)[0]];
     voters[..2].iter().for_each(|it| nodes[*it] = None);
     wait_until("the learners are voters", || with_role(port, false) == voters[..2]);
     // A node is ready once it has the vote that the map assigns to it.

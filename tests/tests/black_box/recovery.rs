@@ -81,7 +81,8 @@ fn an_old_api_key_reads_its_data_in_a_rebuilt_cluster() {
 #[ignore = "ci"]
 fn no_tag_repeats_in_another_cluster_or_after_a_restore() {
     let temp = TempDir::new();
-    let (file, mut tags) = (temp.path.join("backup").display().to_string(), Vec::new());
+    let file = temp.path.join("backup").display().to_string();
+    let mut tags = Vec::new();
     for (id, action) in
         [(1, &["create", "--to"][..]), (1, &["restore"]), (2, &["create", "--force", "--to"])]
     {

@@ -13,8 +13,8 @@ mod state;
 
 fn start(temp: &TempDir, nodes: u16, arguments: &str) -> Cluster {
     let arguments = format!("--set cluster.shards=4 {arguments}");
-    let (arguments, dir) =
-        (Vec::from_iter(arguments.split_whitespace()), temp.path.join("cluster"));
+    let arguments = Vec::from_iter(arguments.split_whitespace());
+    let dir = temp.path.join("cluster");
     Cluster::start_with(&dir, nodes, &arguments)
 }
 
@@ -77,7 +77,8 @@ fn the_databases_are_separate_and_the_same_on_every_node_in_every_mode() {
 #[test]
 #[ignore = "ci"]
 fn replies_describe_one_standalone_server_and_the_first_port_is_unchanged() {
-    let (temp, port) = (TempDir::new(), free_ports(1));
+    let temp = TempDir::new();
+    let port = free_ports(1);
     let cluster = start(
         &temp,
         1,
@@ -164,7 +165,8 @@ fn the_port_has_tls_and_each_user_has_the_databases_of_their_keyspace() {
     manage("ROLE SET shop write:shared-1");
     manage("USER SET shop shop KEYSPACE=shared");
     let created: serde_json::Value = serde_json::from_str(&manage("KEY CREATE shop")).unwrap();
-    let (port, key) = (cluster.redis_port_of(1), created["secret"].as_str().unwrap());
+    let port = cluster.redis_port_of(1);
+    let key = created["secret"].as_str().unwrap();
     assert_eq!(ask(port, key, "-n 1 SET a 1"), "OK\n");
     admin("get a --keyspace shared-1");
     for (key, line, part) in [
@@ -181,8 +183,10 @@ fn the_port_has_tls_and_each_user_has_the_databases_of_their_keyspace() {
 #[test]
 #[ignore = "ci"]
 fn a_restore_keeps_the_databases_whatever_their_keyspace_numbers() {
-    let (temp, other) = (TempDir::new(), TempDir::new());
-    let (source, file) = (start(&temp, 1, ""), temp.path.join("backup").display().to_string());
+    let temp = TempDir::new();
+    let other = TempDir::new();
+    let source = start(&temp, 1, "");
+    let file = temp.path.join("backup").display().to_string();
     [1, 15]
         .into_iter()
         .for_each(|database| ok(&mut connect(&source, 1, database), &format!("SET a {database}")));
@@ -200,7 +204,8 @@ fn a_restore_keeps_the_databases_whatever_their_keyspace_numbers() {
 #[test]
 #[ignore = "ci"]
 fn a_restore_gives_the_empty_databases_the_settings_of_the_backup() {
-    let (temp, other) = (TempDir::new(), TempDir::new());
+    let temp = TempDir::new();
+    let other = TempDir::new();
     let source = start(&temp, 1, "--set keyspaces.default-1.replication=primary-replica");
     let file = temp.path.join("backup").display().to_string();
     for name in ["default-2", "default-3"] {
@@ -219,7 +224,8 @@ fn a_restore_gives_the_empty_databases_the_settings_of_the_backup() {
 #[ignore = "ci"]
 fn an_import_brings_each_database_to_its_number() {
     let Some((server, _)) = redis_server("redis-server") else { return };
-    let (temp, port) = (TempDir::new(), free_ports(1));
+    let temp = TempDir::new();
+    let port = free_ports(1);
     let cluster = start(&temp, 1, "--keyspace shared");
     let options = format!("--bind 127.0.0.1 --port {port} --databases 32");
     let _source =

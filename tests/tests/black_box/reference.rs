@@ -199,7 +199,8 @@ struct Server {
 
 impl Server {
     fn start() -> Server {
-        let (temp, port) = (TempDir::new(), free_ports(2));
+        let temp = TempDir::new();
+        let port = free_ports(2);
         let key_file = temp.path.join("root.key").display().to_string();
         stdout(&["key", "new", &key_file]);
         let process = command()

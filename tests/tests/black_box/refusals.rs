@@ -152,7 +152,8 @@ fn data_of_another_node_is_refused() {
     let port = recorded_port(&temp.path).unwrap();
     let words = ["holds the data of node-2, not of node-1"];
     check_refused(&temp.path, port, &[], USAGE, &words);
-    let (before, config) = (snapshot(&first), temp.path.join("node-1/evenkeel.yaml"));
+    let before = snapshot(&first);
+    let config = temp.path.join("node-1/evenkeel.yaml");
     let result = run(&["serve", "--config", config.to_str().unwrap()]);
     assert_eq!(result.code, Some(USAGE), "{}", result.err);
     assert!(result.err.contains("belongs to node `node-2`"), "{}", result.err);
@@ -204,9 +205,11 @@ fn wrong_settings_are_refused_before_anything_happens() {
 fn the_parent_of_a_data_directory_is_refused(dir: &Path) {
     // With `node.dir` set to the parent of a data directory, the node must neither start empty nor
     // delete that data, even if the subdirectory is named `cache`.
-    let (parent, config) = (dir.join("above"), dir.join("node-1/evenkeel.yaml"));
+    let parent = dir.join("above");
+    let config = dir.join("node-1/evenkeel.yaml");
     let check = |words: &str| {
-        let (before, setting) = (snapshot(&parent), format!("node.dir={}", parent.display()));
+        let before = snapshot(&parent);
+        let setting = format!("node.dir={}", parent.display());
         let result = run(&[
             "serve",
             "--until-stdin-ends",

@@ -82,8 +82,8 @@ fn followers_with_bounded_staleness_serve_reads_locally() {
         for _ in 0..100 {
             assert_eq!(reader.ask("GET key"), Reply::Bulk(b"value".to_vec()));
         }
-        let (reads, read_index_count) =
-            (info(&mut reader, "replica_reads"), info(&mut reader, "replica_questions"));
+        let reads = info(&mut reader, "replica_reads");
+        let read_index_count = info(&mut reader, "replica_questions");
         assert!(
             read_index_count <= 1 && reads == 100 * read_index_count,
             "{reads} reads, {read_index_count} ReadIndex requests"

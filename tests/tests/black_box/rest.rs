@@ -83,7 +83,8 @@ impl Api {
     /// Returns the entries of each page of a listing.
     #[track_caller]
     fn pages(self, keyspace: &str, query: &str) -> Vec<Vec<Value>> {
-        let (mut pages, mut token) = (Vec::new(), String::new());
+        let mut pages = Vec::new();
+        let mut token = String::new();
         loop {
             let path = format!("/v1/keyspaces/{keyspace}/keys?{query}&page_token={token}");
             let page = self.get_json(&path);

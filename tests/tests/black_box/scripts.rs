@@ -107,7 +107,8 @@ fn the_undeclared_writes_of_a_script_survive_a_failover() {
     let client = &mut cluster.connect(1);
     check(client, "SELECT shared", "OK");
     wait_until("the replicas are in sync", || client.ask("WAIT 1 100") == Reply::Integer(1));
-    let (mut old, mut new) = ("EXISTS".to_owned(), "EXISTS".to_owned());
+    let mut old = "EXISTS".to_owned();
+    let mut new = "EXISTS".to_owned();
     for tag in 0..30 {
         check(client, &format!("SET {{{tag}}}old 1"), "OK");
         check(

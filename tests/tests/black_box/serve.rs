@@ -126,7 +126,8 @@ fn serve_with_open_file_limit(temp: &TempDir, port: u16, limit: u32) -> Process 
 #[test]
 #[ignore = "ci"]
 fn an_empty_node_with_a_low_open_file_limit_accepts_clients_after_a_restart() {
-    let (temp, port) = (TempDir::new(), free_ports(1));
+    let temp = TempDir::new();
+    let port = free_ports(1);
     let file_count = || fs::read_dir(temp.path.join("data")).unwrap().count();
     for _ in 0..2 {
         let mut node = serve_with_open_file_limit(&temp, port, 64);
@@ -208,11 +209,13 @@ fn a_node_works_without_io_uring() {
 fn a_different_shard_count_is_refused() {
     use std::os::unix::fs::PermissionsExt;
 
-    let (temp, port) = (TempDir::new(), free_ports(1));
+    let temp = TempDir::new();
+    let port = free_ports(1);
     let start = |count| serve(&temp, port, &[("EVENKEEL_CLUSTER_SHARDS", count)]);
     let mut node = start("8");
     wait_until_serving(port);
-    let (mut resp, value) = (Resp::connect(port).unwrap(), vec![b'v'; 1 << 20]);
+    let mut resp = Resp::connect(port).unwrap();
+    let value = vec![b'v'; 1 << 20];
     for number in 0..40 {
         resp.call(&[b"SET", format!("key-{number}").as_bytes(), &value]).unwrap();
     }

@@ -75,7 +75,8 @@ fn an_entry_goes_to_all_blocked_readers_and_to_one_consumer_of_each_group() {
 #[ignore = "ci"]
 fn the_largest_entries_are_delivered_and_claimed_one_at_a_time() {
     let node = Standalone::start(&[]);
-    let (client, largest) = (&mut node.connect(), incompressible(1, 1 << 20));
+    let client = &mut node.connect();
+    let largest = incompressible(1, 1 << 20);
     for key in ["a", "{a}2"] {
         (0..2).for_each(|_| drop(client.call(&[b"XADD", key.as_bytes(), b"1-*", b"f", &largest])));
         check(client, &format!("XGROUP CREATE {key} g 0"), "OK");
@@ -136,7 +137,8 @@ fn a_long_stream_keeps_its_groups_when_it_is_copied_and_trimmed() {
 #[ignore = "ci"]
 fn resp3_has_a_map_of_streams_and_deliveries_send_no_notification() {
     let node = Standalone::start(&["listen.notify_keyspace_events=KA"]);
-    let (client, mut replies) = (&mut node.connect(), String::new());
+    let client = &mut node.connect();
+    let mut replies = String::new();
     check(client, "SUBSCRIBE __keyspace@0__:s", "Array");
     let mut stream = TcpStream::connect(("127.0.0.1", node.resp_port)).unwrap();
     let commands = "HELLO 3\nXADD s 1 a b\nXGROUP CREATE s g 0\nXREAD STREAMS s 0\n\

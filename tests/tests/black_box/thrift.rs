@@ -80,7 +80,8 @@ fn the_python_client_works_with_the_compact_protocol() {
 #[test]
 #[ignore = "ci"]
 fn a_connection_has_the_permissions_of_its_credential_until_that_is_revoked() {
-    let (temp, key) = (TempDir::new(), "the-admin-key-of-the-thrift-test-0123");
+    let temp = TempDir::new();
+    let key = "the-admin-key-of-the-thrift-test-0123";
     let path = temp.path.join("admin.key");
     let mut options = fs::File::options();
     std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
@@ -106,7 +107,8 @@ fn other_protocols_and_oversized_frames_are_refused_without_waiting_for_more() {
         (&with_size(b"\x82\x81\x05\x03get\0"), "one-way call"),
     ];
     for (input, expected) in cases {
-        let (mut stream, mut answer) = (connect(&node), Vec::new());
+        let mut stream = connect(&node);
+        let mut answer = Vec::new();
         stream.write_all(input).unwrap();
         stream.read_to_end(&mut answer).unwrap();
         let answer = String::from_utf8_lossy(&answer);

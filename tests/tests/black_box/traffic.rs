@@ -25,7 +25,8 @@ fn one_node_shows_the_requests_of_all() {
     let arguments = ["--keyspace", "shared", "--set", "cluster.shards=1"];
     let cluster = Cluster::start_with(&temp.path.join("cluster"), 3, &arguments);
     let connect = |node| Resp::connect(cluster.redis_port_of(node)).unwrap();
-    let (monitor, mut clients) = (&mut connect(1), [1, 2, 3].map(connect));
+    let monitor = &mut connect(1);
+    let mut clients = [1, 2, 3].map(connect);
     check(monitor, "MONITOR", "OK");
     for client in &mut clients {
         check(client, "SET cold 1", "OK");

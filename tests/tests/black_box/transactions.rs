@@ -35,7 +35,8 @@ pub(crate) fn exec(client: &mut Resp, commands: &str, expected: &str) {
 #[test]
 fn commands_watches_and_scripts_span_shards_and_ranges() {
     let node = Standalone::start(&["cluster.shards=4"]);
-    let (client, other) = (&mut node.connect(), &mut node.connect());
+    let client = &mut node.connect();
+    let other = &mut node.connect();
     create(client, "ranges", "raft DEFAULT-TTL-MS 900000 PARTITIONER range SPLIT-AT b c");
     create(client, "cached", "primary-replica REPLICAS 1 DEFAULT-TTL-MS 900000");
     for (keyspace, has_default_ttl) in [("default", 0), ("ranges", 1), ("cached", 1)] {
@@ -105,8 +106,8 @@ fn a_transaction_past_a_limit_or_on_a_full_disk_writes_nothing() {
 
     let mut count = 0;
     let refusal = loop {
-        let ([a, b], value) =
-            (["a", "b"].map(|tag| format!("{{{tag}}}{count}")), incompressible(count + 1, 100_000));
+        let [a, b] = ["a", "b"].map(|tag| format!("{{{tag}}}{count}"));
+        let value = incompressible(count + 1, 100_000);
         match client.call(&[b"MSETNX", a.as_bytes(), &value, b.as_bytes(), &value]).unwrap() {
             Reply::Integer(1) => count += 1,
             other => break format!("{other:?}"),
@@ -172,7 +173,8 @@ fn contending_clients_all_commit() {
 fn transfer(port: u16, commits: &Weak<AtomicU64>) {
     let mut connection = None;
     for step in u64::from(port).. {
-        let (from, to) = (step % ACCOUNT_COUNT, step / 3 % ACCOUNT_COUNT);
+        let from = step % ACCOUNT_COUNT;
+        let to = step / 3 % ACCOUNT_COUNT;
         connection = connection.or_else(|| Resp::connect(port).ok());
         let commands = format!("DECRBY {from} {step}; INCRBY {to} {step}");
         match (connection.as_mut().and_then(|it| try_exec(it, &commands)), commits.upgrade()) {
@@ -217,7 +219,8 @@ fn check_total_in(file: &str, target: &Cluster) {
 pub(crate) fn start_transfers(cluster: &Cluster, nodes: [u16; 3]) -> impl Fn() + use<> {
     let commits = Arc::new(AtomicU64::new(0));
     for node in nodes {
-        let (port, commits) = (cluster.port_of(node), Arc::downgrade(&commits));
+        let port = cluster.port_of(node);
+        let commits = Arc::downgrade(&commits);
         thread::spawn(move || transfer(port, &commits));
     }
     move || {
@@ -232,9 +235,11 @@ fn transfers_keep_their_total_through_kills_and_in_backups_and_exports() {
     let temp = TempDir::new();
     let path = |name: &str| temp.path.join(name).to_str().unwrap().to_owned();
     let cluster = Cluster::start_with(&temp.path.join("cluster"), 3, &FEW_SHARDS);
-    let (wait_for_commits, mut restarted) = (start_transfers(&cluster, [1, 2, 3]), Vec::new());
+    let wait_for_commits = start_transfers(&cluster, [1, 2, 3]);
+    let mut restarted = Vec::new();
     for victim in 1..=3 {
-        let (survivor, file) = (victim % 3 + 1, path(&format!("backup-{victim}")));
+        let survivor = victim % 3 + 1;
+        let file = path(&format!("backup-{victim}"));
         let address = format!("127.0.0.1:{}", cluster.port_of(survivor));
         wait_for_commits();
         thread::scope(|scope| {
@@ -244,7 +249,8 @@ fn transfers_keep_their_total_through_kills_and_in_backups_and_exports() {
             cluster.kill_node(victim);
             (0..10).for_each(|_| check_total(&mut cluster.connect(survivor)));
         });
-        let (mut serve, config) = (command(), cluster.config_of(victim));
+        let mut serve = command();
+        let config = cluster.config_of(victim);
         restarted.push(Process::spawn(
             serve
                 .args(["serve", "--config"])

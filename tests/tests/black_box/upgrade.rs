@@ -65,7 +65,8 @@ pub(crate) fn restart(cluster: &Cluster, node: u16, binary: &Path) -> Process {
 /// Writes keys that no later step changes, one of them with a TTL, and deletes another.
 fn fill(resp: &mut Resp, prefix: &str) {
     for number in 0..KEY_COUNT {
-        let (key, value) = (format!("{prefix}:{number}"), incompressible(number, 256));
+        let key = format!("{prefix}:{number}");
+        let value = incompressible(number, 256);
         let reply = resp.call(&[b"SET", key.as_bytes(), &value]).unwrap();
         assert_eq!(reply, Reply::Simple("OK".to_owned()));
     }
@@ -109,7 +110,8 @@ fn expect_refusal(cluster: &Cluster, old_node: u16) {
 #[ignore = "run by .ci/upgrades"]
 fn manual_a_rolling_upgrade_under_load_loses_nothing_and_then_allows_keyspaces() {
     let Some(old) = old_binary(1) else { return };
-    let (temp, new) = (TempDir::new(), evenkeel());
+    let temp = TempDir::new();
+    let new = evenkeel();
     let cluster = start(&old, &temp.path.join("cluster"), 3);
     fill(&mut cluster.connect(1), "before");
     let load = Load::start(&[1, 2, 3].map(|node| cluster.port_of(node)));
@@ -153,7 +155,8 @@ fn manual_a_rolling_upgrade_under_load_loses_nothing_and_then_allows_keyspaces()
 #[ignore = "run by .ci/upgrades"]
 fn manual_a_data_directory_and_a_backup_of_the_old_release_open_whole() {
     let Some(old) = old_binary(1) else { return };
-    let (temp, new) = (TempDir::new(), evenkeel());
+    let temp = TempDir::new();
+    let new = evenkeel();
     let [by_old, by_new, export] = ["old", "new", "export"].map(|name| temp.path.join(name));
     let check_whole = |cluster: &Cluster| {
         check_keys(&mut cluster.connect(1), "key");

@@ -11,7 +11,8 @@ use crate::resp::{Reply, Resp};
 
 /// Returns the command for a node in one of three zones. It knows only the node before it.
 fn serve(dir: &TempDir, first_port: u16, index: u16) -> Command {
-    let (port, mut serve) = (first_port + index, command());
+    let port = first_port + index;
+    let mut serve = command();
     let mut settings = vec![
         format!("node.name=n{index}"),
         format!("node.dir={}", dir.path.join(index.to_string()).display()),
@@ -43,7 +44,8 @@ fn all_keys_reply(port: u16, verb: &str, expected: &Reply) -> bool {
 #[ignore = "ci"]
 fn eight_nodes_join_by_address_and_survive_the_loss_of_a_zone() {
     node_budget::reserve(8);
-    let (dir, port) = (TempDir::new(), free_ports(8));
+    let dir = TempDir::new();
+    let port = free_ports(8);
     let start = |index| (index, Process::spawn(serve(&dir, port, index).stderr(Stdio::null())));
     let mut nodes = vec![start(0)];
     let ok = Reply::Simple("OK".to_owned());
@@ -69,7 +71,8 @@ fn eight_nodes_join_by_address_and_survive_the_loss_of_a_zone() {
 #[test]
 #[ignore = "ci"]
 fn a_node_with_wrong_settings_does_not_join() {
-    let (dir, port) = (TempDir::new(), free_ports(2));
+    let dir = TempDir::new();
+    let port = free_ports(2);
     let _first = Process::spawn(serve(&dir, port, 0).stderr(Stdio::null()));
     for (setting, cause) in [
         ("node.name=n0", "another process runs as `n0`"),

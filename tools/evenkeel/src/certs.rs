@@ -167,7 +167,8 @@ fn now_s() -> i64 {
 /// Returns a node's certificate if it exists with its key and the CA in `dir` accepts it.
 fn verified_node(dir: &Path, name: &str) -> Option<CertificateInfo> {
     let files = Pair::of(dir, name);
-    let (chain, key) = (read_pem(&files.certificate).ok()?, read_pem(&files.key).ok()?);
+    let chain = read_pem(&files.certificate).ok()?;
+    let key = read_pem(&files.key).ok()?;
     let identity = Identity::from_pem(chain.as_bytes(), key.as_bytes()).ok()?;
     let roots = read_pem(&Pair::of_authority(dir).certificate).ok()?;
     NodeTls::new(&identity, &Roots::from_pem(roots.as_bytes()).ok()?).ok()?;

@@ -243,7 +243,8 @@ async fn count_cache_shards(connection: &mut Connection, node: &str) -> Result<u
         it.leader.iter().chain(&it.in_sync).any(|name| is_part_of(name, node))
             && !it.replicas.iter().any(|name| is_part_of(name, node))
     };
-    let (keyspaces, mut count) = (listing::fetch(connection).await?, 0);
+    let keyspaces = listing::fetch(connection).await?;
+    let mut count = 0;
     for keyspace in keyspaces.iter().filter(|it| it.is(Mode::PrimaryReplica)) {
         match listing::placement(connection, &keyspace.name).await {
             Ok(shards) => count += shards.iter().filter(is_held).count(),

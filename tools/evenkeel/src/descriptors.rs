@@ -36,7 +36,8 @@ pub(crate) fn connection_count_max(config: &Config) -> usize {
 
 /// Returns a warning if the descriptor limit allows less than 90% of the configured connections.
 pub(crate) fn shortage(config: &Config) -> Option<String> {
-    let (wanted, possible) = (config.limits.connection_count_max, connection_count_max(config));
+    let wanted = config.limits.connection_count_max;
+    let possible = connection_count_max(config);
     (possible < wanted - wanted / 10).then(|| {
         format!(
             "the open file limit allows only {possible} client connections, not {wanted} \

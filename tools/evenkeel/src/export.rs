@@ -145,14 +145,16 @@ async fn write_backup(
         shard_count: log.shard_count,
         software: concat!("evenkeel ", env!("CARGO_PKG_VERSION"), " export").to_owned(),
     };
-    let (mut shards, mut found) = (Vec::new(), Vec::new());
+    let mut shards = Vec::new();
+    let mut found = Vec::new();
     for (stream, (name, id, shard_count)) in streams.into_iter().enumerate() {
         (header.id, header.shard_count) = (manifest.stream_id(stream), shard_count);
         let reports =
             write_stream(&mut export, (name, id), &header, &mut target, &mut shards).await?;
         found.push((name, reports));
     }
-    let (file, file_bytes) = (target.path().display().to_string(), target.finish()?);
+    let file = target.path().display().to_string();
+    let file_bytes = target.finish()?;
     let keys = shards.iter().map(|shard| shard.keys).sum();
     found.extend(system.filter(|_| !accounts.is_empty()).map(|it| ("(accounts)", vec![it])));
     let mut warnings = warnings::list(&log, &found);
@@ -244,7 +246,8 @@ fn definition(entry: &KeyspaceEntry) -> Keyspace {
 
 fn format_text(report: &Report) -> String {
     let Report { file, file_bytes, node, keys, shards, warnings, encryption_key } = report;
-    let (count, size) = (shards.len(), mib(*file_bytes));
+    let count = shards.len();
+    let size = mib(*file_bytes);
     let note = encryption_note(encryption_key.as_deref());
     let mut text =
         format!("{file}: {keys} keys in {count} shards from node `{node}`, {size}{note}\n");

@@ -81,7 +81,8 @@ fn connector(config: &Config) -> Result<Connector, Failure> {
         file.map(read).transpose()
     };
     let tls = &config.tls;
-    let (roots, chain) = (read(tls.ca_file.as_deref())?, read(tls.cert_file.as_deref())?);
+    let roots = read(tls.ca_file.as_deref())?;
+    let chain = read(tls.cert_file.as_deref())?;
     let key = read(tls.key_file.as_deref().or(tls.cert_file.as_deref()))?;
     let identity =
         chain.as_ref().zip(key.as_ref()).map(|(chain, key)| (chain.as_bytes(), key.as_bytes()));

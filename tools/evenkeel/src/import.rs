@@ -135,8 +135,8 @@ async fn import(arguments: &ImportArguments) -> Result<(Report, Result<(), Failu
     if arguments.follow.is_some() && !arguments.replace {
         writer::check_empty(&mut client, &targets).await?;
     }
-    let ((sender, receiver), if_absent) =
-        (mpsc::sync_channel(QUEUE_LEN), !arguments.replace && arguments.follow.is_none());
+    let (sender, receiver) = mpsc::sync_channel(QUEUE_LEN);
+    let if_absent = !arguments.replace && arguments.follow.is_none();
     let mut batcher = Batcher::new(targets.clone(), if_absent, sender);
     if arguments.all_databases.is_some() {
         targets.by_database.retain(|database, _| sizes.contains_key(database));

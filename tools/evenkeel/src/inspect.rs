@@ -145,7 +145,8 @@ impl Summary {
 
     fn add_chunk(&mut self, chunk: &ChunkSummary) {
         let ChunkSummary { segment, offset, size, number, incarnation, durable_upto, .. } = chunk;
-        let (first, last) = (chunk.first_sequence, chunk.last_sequence);
+        let first = chunk.first_sequence;
+        let last = chunk.last_sequence;
         let stats = self.segment(*segment);
         stats.chunks += 1;
         if !chunk.aside {
@@ -236,7 +237,8 @@ impl Summary {
         let mut table = String::from(" segment     size  chunks   records  unused  sequences\n");
         for (number, segment) in &self.segments {
             let Segment { size, chunks, records, unused, sequences } = segment;
-            let (size, unused) = (mib(*size), mib(*unused));
+            let size = mib(*size);
+            let unused = mib(*unused);
             let sequences = format_range(*sequences);
             writeln!(
                 table,
@@ -257,7 +259,8 @@ impl Summary {
         for (number, stream) in &self.streams {
             let Stream { entries, states, items, payload_bytes, plain_bytes, positions, commit } =
                 stream;
-            let (name, indexes) = (stream_name(*number), format_range(*positions));
+            let name = stream_name(*number);
+            let indexes = format_range(*positions);
             writeln!(
                 table,
                 "{name:<width$}{entries:>8}  {states:>6}  {items:>6}  {plain_bytes:>10}  \

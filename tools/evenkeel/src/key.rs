@@ -82,7 +82,8 @@ fn rotate_all(dir: &Path, old: &Path, new: &Path) -> Result<(), Failure> {
 
 /// Changes the root key of a data directory from the key in `old` to the key in `new`.
 fn rotate(dir: &Path, old: &Path, new: &Path) -> Result<(), Failure> {
-    let (old_key, new_key) = (key_file::read(old)?, encryption(new)?);
+    let old_key = key_file::read(old)?;
+    let new_key = encryption(new)?;
     if old_key.id() == new_key.root.id() {
         let message = format!("`{}` and `{}` hold the same key", old.display(), new.display());
         return Err(Failure::new(Exit::Usage, message)

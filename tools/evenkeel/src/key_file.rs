@@ -138,7 +138,9 @@ fn read_base64(text: &[u8], key: &mut [u8; KEY_SIZE]) -> bool {
         None if text.len() == 43 => text,
         _ => return false,
     };
-    let (mut bits, mut count, mut size) = (0_u32, 0, 0);
+    let mut bits = 0_u32;
+    let mut count = 0;
+    let mut size = 0;
     for &digit in digits {
         let value = match digit {
             b'A'..=b'Z' => digit - b'A',

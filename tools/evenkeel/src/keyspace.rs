@@ -232,7 +232,8 @@ async fn report_change(
     target: &KeyspaceAdminTarget,
 ) -> Result<(), Failure> {
     let info = Info::of(connection.call(&[b"INFO", b"memory"]).await?)?;
-    let (budgets, limit) = (info.number("maxmemory"), info.number("total_system_memory"));
+    let budgets = info.number("maxmemory");
+    let limit = info.number("total_system_memory");
     if let Some(warning) = memory::node_shortage(budgets, limit) {
         print_notice(&warning);
     }

@@ -148,7 +148,8 @@ impl Keyspace {
     fn built_in(is_meant: impl Fn(u8, &str) -> bool) -> Option<Keyspace> {
         let mut all = (0..).zip(KEYSPACE_NAMES).zip([Mode::Paxos, Mode::Local]);
         let ((number, name), mode) = all.find(|((number, name), _)| is_meant(*number, name))?;
-        let (name, replication) = (name.to_owned(), mode.name().to_owned());
+        let name = name.to_owned();
+        let replication = mode.name().to_owned();
         Some(Keyspace { number, name, replication, ..Keyspace::default() })
     }
 }

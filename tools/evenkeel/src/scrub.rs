@@ -160,8 +160,10 @@ fn progress_line(scrubs: &[NodeScrub]) -> String {
     let read: i64 = scrubs.iter().map(|scrub| scrub.report.bytes_read).sum();
     let bytes: i64 = scrubs.iter().map(|scrub| scrub.bytes).sum();
     let damaged: i64 = scrubs.iter().map(|scrub| scrub.report.damaged).sum();
-    let (read, bytes) = (mib(read.max(0) as u64), mib(bytes.max(0) as u64));
-    let (count, values) = (scrubs.len(), if damaged == 1 { "value" } else { "values" });
+    let read = mib(read.max(0) as u64);
+    let bytes = mib(bytes.max(0) as u64);
+    let count = scrubs.len();
+    let values = if damaged == 1 { "value" } else { "values" };
     format!("{finished} of {count} nodes, {read} of {bytes}, {damaged} damaged {values}")
 }
 

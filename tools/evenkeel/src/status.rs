@@ -157,7 +157,8 @@ fn check_health(status: &ClusterStatus) -> Result<(), Failure> {
     let silent = servers.iter().filter_map(|members| members.iter().find(|it| !it.reachable));
     let unreachable = Vec::from_iter(silent.map(|node| &*node.name));
     if !unreachable.is_empty() {
-        let (count, names) = (unreachable.len(), abridged(&unreachable));
+        let count = unreachable.len();
+        let names = abridged(&unreachable);
         problems.push(format!("{count} of {} nodes cannot be reached ({names})", servers.len()));
     }
     if shards_with_leader < shard_count {
@@ -175,7 +176,8 @@ fn check_health(status: &ClusterStatus) -> Result<(), Failure> {
         ));
     }
     for keyspace in others.into_iter().filter(|keyspace| keyspace.id.is_some()) {
-        let (Keyspace { name, shards, .. }, count) = (keyspace, keyspace.shards_without_leader());
+        let Keyspace { name, shards, .. } = keyspace;
+        let count = keyspace.shards_without_leader();
         if count != 0 {
             problems.push(format!("{count} of {shards} shards of `{name}` have no leader"));
         }
@@ -362,7 +364,8 @@ fn members(text: &str) -> Vec<(String, String)> {
         .lines()
         .filter_map(|line| {
             let mut words = line.split(' ');
-            let (id, address) = (words.next()?, words.next()?);
+            let id = words.next()?;
+            let address = words.next()?;
             let address = address.split('@').next()?;
             Some((id.to_owned(), address.to_owned()))
         })

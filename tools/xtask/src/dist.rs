@@ -43,7 +43,8 @@ const COMPLETIONS: [(&str, &str); 3] = [
 type Result<T> = std::result::Result<T, String>;
 
 pub(crate) fn main(arguments: Vec<String>) -> ExitCode {
-    let (mut binary, mut out) = (None, None);
+    let mut binary = None;
+    let mut out = None;
     for pair in arguments.chunks(2) {
         match pair {
             [flag, path] if flag == "--binary" => binary = Some(PathBuf::from(path)),

@@ -81,7 +81,8 @@ pub fn colocations(map: &PlacementMap) -> Vec<Colocation> {
     let domains = Domains::of(map);
     let mut counts: BTreeMap<(usize, &String), (usize, usize)> = BTreeMap::new();
     for replicas in map.replica_sets().map(|replicas| positions(map, replicas)) {
-        let (mut shared, mut separable) = (BTreeSet::new(), BTreeSet::new());
+        let mut shared = BTreeSet::new();
+        let mut separable = BTreeSet::new();
         for &node in &replicas {
             let overlap = |it: Node| domains.overlap(it, &replicas, Some(node));
             for kind in (0..KINDS.len()).filter(|kind| overlap(node)[*kind] != 0) {

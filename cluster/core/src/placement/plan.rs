@@ -31,7 +31,8 @@ pub struct Plan {
 impl Plan {
     /// Returns the command that applies this plan to `map`, or `None` if the plan is empty.
     pub fn command(&self, map: &PlacementMap) -> Option<MapCommand> {
-        let (at_epoch, shards) = (map.epoch(), self.shards.clone());
+        let at_epoch = map.epoch();
+        let shards = self.shards.clone();
         (!shards.is_empty()).then_some(MapCommand::SetVoters { at_epoch, shards })
     }
 }

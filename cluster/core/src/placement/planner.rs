@@ -174,7 +174,8 @@ impl<'a> Planner<'a> {
 
     /// Returns a replica for which an eligible node would be a better place.
     fn worst_placed(&self, layout: &Layout, shard: usize) -> Option<Node> {
-        let (replicas, is_eligible) = (&layout.shards[shard], |node| self.eligible.contains(&node));
+        let replicas = &layout.shards[shard];
+        let is_eligible = |node| self.eligible.contains(&node);
         let can_improve = |it: &Node| {
             is_eligible(*it) && self.domains.better_than(*it, replicas).any(is_eligible)
         };
@@ -188,7 +189,8 @@ impl<'a> Planner<'a> {
     fn even_out(&mut self, layout: &mut Layout, shares: Shares) -> bool {
         let mut ranks: BTreeMap<Node, Vec<usize>> = BTreeMap::new();
         let mut cursors = vec![vec![0; self.weights.len()]; self.weights.len()];
-        let (shard_count, mut has_moved) = (layout.shards.len(), false);
+        let shard_count = layout.shards.len();
+        let mut has_moved = false;
         while let Some((from, to)) =
             self.best_pair(layout, shares, |from, to| cursors[from][to] < shard_count)
         {
@@ -227,7 +229,8 @@ impl<'a> Planner<'a> {
             nodes.sort_unstable();
             nodes
         };
-        let (sources, targets) = (sorted(Self::cost_of_last), sorted(Self::cost_of_next));
+        let sources = sorted(Self::cost_of_last);
+        let targets = sorted(Self::cost_of_next);
         sources.into_iter().rev().find_map(|(gain, from)| {
             let pays = |cost: &Cost| cost[0] < gain[0] || shares == Shares::All && *cost < gain;
             let mut targets = targets.iter().take_while(|(cost, _)| pays(cost));

@@ -152,7 +152,8 @@ fn each_command_increments_epoch() {
     let mut map = PlacementMap::initial(nodes(5), 4).unwrap();
     let voters = Configuration::new(vec![ReplicaId(5), ReplicaId(1)]);
     map.apply(&set(3, voters.clone())).unwrap();
-    let (peer_address, client_address) = (address(1), address(2));
+    let peer_address = address(1);
+    let client_address = address(2);
     let moved = |at_epoch| MapCommand::SetAddresses {
         at_epoch,
         node: ReplicaId(5),

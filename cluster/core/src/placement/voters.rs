@@ -77,7 +77,8 @@ impl PlacementMap {
 /// Returns a change to better voters, if there are any. It waits while a voter is `Away`, and
 /// until the last change has finished.
 pub fn plan(map: &PlacementMap, health: impl Fn(ReplicaId) -> Health) -> Option<CatalogCommand> {
-    let (nodes, current) = (map.nodes(), positions(map, &map.voters()));
+    let nodes = map.nodes();
+    let current = positions(map, &map.voters());
     let health = Vec::from_iter(nodes.iter().map(|node| health(node.replica)));
     if map.catalog.version() < VERSION_LEARNERS
         || map.is_changing_voters()
@@ -85,7 +86,8 @@ pub fn plan(map: &PlacementMap, health: impl Fn(ReplicaId) -> Health) -> Option<
     {
         return None;
     }
-    let (domains, excluded) = (Domains::of(map), &map.catalog.rebalancing().excluded);
+    let domains = Domains::of(map);
+    let excluded = &map.catalog.rebalancing().excluded;
     let flaws = |it: Node| [health[it] == Health::Lost, excluded.contains(&nodes[it].name)];
     let candidates = (0..nodes.len())
         .filter(|it| health[*it] == Health::Ready || current.contains(it))

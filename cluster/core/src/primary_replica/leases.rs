@@ -249,7 +249,8 @@ impl Leases {
         effects: &mut Vec<Effect>,
     ) {
         self.excuse_peers_without_lease(now);
-        let (lease, usable) = (duration(&self.timing), usable_duration(&self.timing));
+        let lease = duration(&self.timing);
+        let usable = usable_duration(&self.timing);
         let is_accepted = self.is_started && self.contacts.is_member(from);
         let Some(peer) = self.peers.get_mut(&from).filter(|_| is_accepted) else { return };
         let is_same_process = heartbeat.run_id == peer.latest.run_id;

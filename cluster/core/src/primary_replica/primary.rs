@@ -73,7 +73,8 @@ impl PrimaryShard {
     pub(super) fn new(primary: &Primary) -> PrimaryShard {
         let inherited = |node: &ReplicaId| Follower::new(*node, Progress::Inherited);
         let followers = primary.in_sync.voters.iter().map(inherited).collect();
-        let (epoch, handover) = (primary.epoch, Handover::None);
+        let epoch = primary.epoch;
+        let handover = Handover::None;
         PrimaryShard {
             epoch,
             written: 0,

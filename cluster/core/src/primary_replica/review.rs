@@ -112,11 +112,13 @@ impl Replicator {
 
     /// Starts the refills that are possible. Returns the nodes that have an unfinished one.
     fn advance_followers(&mut self, effects: &mut Vec<Effect>) -> BTreeSet<ReplicaId> {
-        let (mut refilling, keeps_copies) = (BTreeSet::new(), self.is_upgraded());
+        let mut refilling = BTreeSet::new();
+        let keeps_copies = self.is_upgraded();
         for (id, shard) in &mut self.primaries {
             let serving = shard.serving();
             for follower in shard.followers_mut() {
-                let (node, status) = (follower.node, self.review.members.status(follower.node));
+                let node = follower.node;
+                let status = self.review.members.status(follower.node);
                 // The node accepts a refill only if its own map names this primary.
                 let is_ready = status.is_available && self.map.epoch() <= status.map_epoch;
                 // A refill clears the copy, so a failover must not be able to choose the node.
@@ -139,7 +141,8 @@ impl Replicator {
     /// Pauses the writes of the shards that should move to another node. Returns their new
     /// primaries once these have every write, which matters with `acks async`.
     fn plan_handovers(&mut self) -> Vec<(ShardId, Primary)> {
-        let (mut changes, members) = (Vec::new(), &self.review.members);
+        let mut changes = Vec::new();
+        let members = &self.review.members;
         let keeps_copies = self.is_upgraded();
         for (id, state) in &mut self.primaries {
             let Some(shard) = self.map.catalog().shard(*id) else { continue };
@@ -200,8 +203,8 @@ impl Replicator {
             let keeps_all =
                 status(old.node).is_stopping || state.followers_mut().iter().any(is_missing);
             // Any change of the map ends the pause of an abandoned handover.
-            let (mut voters, mut has_changed) =
-                (Vec::new(), state.handover() == Handover::Proposed);
+            let mut voters = Vec::new();
+            let mut has_changed = state.handover() == Handover::Proposed;
             for follower in state.followers_mut() {
                 let node = follower.node;
                 if status(node).is_stopping {

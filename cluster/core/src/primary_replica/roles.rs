@@ -53,9 +53,11 @@ impl Replicator {
         let is_patient = self.is_patient();
         self.inherited.retain(|id| {
             let Some(shard) = self.primaries.get_mut(id) else { return false };
-            let (epoch, followers) = (shard.serving().epoch, shard.followers_mut().iter_mut());
+            let epoch = shard.serving().epoch;
+            let followers = shard.followers_mut().iter_mut();
             for follower in followers.filter(|it| it.progress == Progress::Inherited) {
-                let (node, status) = (follower.node, self.leases.status(follower.node, now));
+                let node = follower.node;
+                let status = self.leases.status(follower.node, now);
                 let knows = epoch <= status.map_epoch;
                 let is_given_up = if is_patient {
                     status.has_failed
@@ -99,7 +101,8 @@ impl Replicator {
     /// Takes the role that the map gives this node in a shard.
     fn adopt_shard(&mut self, id: ShardId, shard: &Shard, effects: &mut Vec<Effect>) {
         let Some(primary) = &shard.primary else { return };
-        let (me, is_primary) = (self.me.node, self.me.is(primary));
+        let me = self.me.node;
+        let is_primary = self.me.is(primary);
         // A stopping primary may use any node as a replica.
         let is_stopping = self.leases.is_stopping(primary.node);
         if let Some(copy @ (_, epoch)) = self.copies.remove(&id) {

@@ -136,7 +136,8 @@ impl Streams {
     }
 
     pub(super) fn flush(&mut self, now: Micros, effects: &mut Vec<Effect>) {
-        let (sender, round) = (self.me.run_id, self.round);
+        let sender = self.me.run_id;
+        let round = self.round;
         for (node, stream) in self.outbound.iter_mut().filter(|(_, stream)| stream.is_pending) {
             if !stream.is_waiting() {
                 stream.progress_at = now;

@@ -84,7 +84,8 @@ impl Replica {
     /// Resends the pre-vote request, or the `Prepare` to voters that have not promised, in case a
     /// message was lost.
     pub(super) fn resend_requests(&mut self, now: Micros, effects: &mut Effects) {
-        let (next, terms) = (now.plus(self.timing.heartbeat), self.candidate_terms());
+        let next = now.plus(self.timing.heartbeat);
+        let terms = self.candidate_terms();
         match &mut self.state {
             State::PreVote(vote) if vote.resend_at <= now => {
                 vote.resend_at = next;
@@ -94,7 +95,8 @@ impl Replica {
             State::Candidate(candidacy) if candidacy.resend_at <= now => {
                 candidacy.resend_at =
                     if self.election_failed { now.plus(self.timing.election_max) } else { next };
-                let (message, after) = (candidacy.prepare(), Some(candidacy.token));
+                let message = candidacy.prepare();
+                let after = Some(candidacy.token);
                 for &to in candidacy.prepare_sent_to.difference(&candidacy.promised_by) {
                     effects.push_with(Effect::Send { to, message: message.clone(), after }, terms);
                 }
@@ -223,8 +225,8 @@ impl Replica {
     /// a newer configuration, whose voters are then sent a `Prepare` too.
     pub(super) fn lead_if_elected(&mut self, now: Micros, effects: &mut Effects) {
         let State::Candidate(candidacy) = &self.state else { return };
-        let (needed, terms) =
-            (self.active_configurations_for(&candidacy.recovery), self.candidate_terms());
+        let needed = self.active_configurations_for(&candidacy.recovery);
+        let terms = self.candidate_terms();
         let newest = needed.last().expect("at least one configuration is active");
         if !newest.contains(self.id) && self.is_voter() {
             // The promises reveal that this replica was removed.
@@ -240,7 +242,8 @@ impl Replica {
             return self.become_leader(now, candidacy, effects);
         }
         let State::Candidate(candidacy) = &mut self.state else { return };
-        let (message, after) = (candidacy.prepare(), Some(candidacy.token));
+        let message = candidacy.prepare();
+        let after = Some(candidacy.token);
         let voters = needed.iter().flat_map(|configuration| &configuration.voters);
         for &to in voters.filter(|voter| **voter != self.id) {
             if candidacy.prepare_sent_to.insert(to) {
@@ -260,7 +263,8 @@ impl Replica {
             Algorithm::Raft => Vec::from([self.new_entry(self.log.last().next(), Payload::Noop)]),
         };
         entries.iter().for_each(|entry| self.log.put(entry.clone()));
-        let (first, noop_index) = (entries[0].slot, entries[entries.len() - 1].slot);
+        let first = entries[0].slot;
+        let noop_index = entries[entries.len() - 1].slot;
         assert!(self.log.last() == noop_index, "the leader's no-op must be the last entry");
         Probe::ElectedWithOpenEntries.reach_if(|| committed.next() < noop_index);
         Probe::ElectedInVoterChange.reach_if(|| !self.log.is_configuration_committed());
@@ -277,7 +281,8 @@ impl Replica {
 
     fn become_candidate_if_granted(&mut self, now: Micros, effects: &mut Effects) {
         let State::PreVote(vote) = &self.state else { return };
-        let (ballot, granted_by) = (vote.ballot, &vote.granted_by);
+        let ballot = vote.ballot;
+        let granted_by = &vote.granted_by;
         if quorum::reached_in_all(&self.log, |voter| granted_by.contains(&voter)) {
             self.become_candidate(now, ballot, false, effects);
         }
@@ -293,7 +298,8 @@ impl Replica {
     }
 
     fn pre_prepare(&self, ballot: Ballot) -> Message {
-        let (last, commit) = (self.log.last(), self.log.commit());
+        let last = self.log.last();
+        let commit = self.log.commit();
         Message::PrePrepare { ballot, last, commit, transfer: false }
     }
 }

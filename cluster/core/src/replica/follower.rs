@@ -113,7 +113,8 @@ impl Replica {
             }
             Algorithm::Raft => self.append(after, payloads, terms),
         };
-        let (is_contiguous, written) = (written.is_some(), written.unwrap_or_default());
+        let is_contiguous = written.is_some();
+        let written = written.unwrap_or_default();
         if check == BallotCheck::New || !written.is_empty() {
             self.persist(now, check == BallotCheck::New, written, effects);
         }

@@ -394,7 +394,8 @@ impl Replica {
     /// Starts a heartbeat round. The leader makes the same lease promise as its followers.
     pub(super) fn start_round(&mut self, now: Micros, effects: &mut Effects) {
         self.promise_lease(now);
-        let (ballot, commit) = (self.promised, self.log.commit());
+        let ballot = self.promised;
+        let commit = self.log.commit();
         let State::Leader(leadership) = &mut self.state else { return };
         leadership.round += 1;
         leadership.rounds.push_back((leadership.round, now));

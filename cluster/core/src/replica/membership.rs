@@ -96,7 +96,8 @@ impl Replica {
         {
             return effects.push(Effect::Refused(id, Refusal::CatchingUp));
         }
-        let (index, ballot) = (self.log.last().next(), self.promised);
+        let index = self.log.last().next();
+        let ballot = self.promised;
         let State::Leader(leadership) = &mut self.state else { return };
         leadership.learner = None; // The learner becomes a voter or is no longer wanted.
         effects.push(Effect::Proposed(id, index, ballot));
@@ -113,7 +114,9 @@ impl Replica {
         effects: &mut Effects,
     ) -> bool {
         assert!(new_voter != self.id, "a non-voting leader cannot accept proposals");
-        let (ballot, commit, next) = (self.promised, self.log.commit(), self.log.last().next());
+        let ballot = self.promised;
+        let commit = self.log.commit();
+        let next = self.log.last().next();
         let State::Leader(leadership) = &mut self.state else { return false };
         let known = leadership.learner.as_ref().is_some_and(|known| known.replica == new_voter);
         if !known {
@@ -151,7 +154,8 @@ impl Replica {
     /// Applies the effects of a new commit index on membership. Drops peers that are no longer
     /// voters, and steps down if this replica was removed.
     pub(super) fn update_membership(&mut self, now: Micros, effects: &mut Effects) {
-        let (ballot, commit) = (self.promised, self.log.commit());
+        let ballot = self.promised;
+        let commit = self.log.commit();
         let is_configuration_committed = self.log.is_configuration_committed();
         let is_voter = self.is_voter();
         let State::Leader(leadership) = &mut self.state else { return };

@@ -118,7 +118,8 @@ impl Progress {
         log: &Log,
         effects: &mut Effects,
     ) {
-        let (after, commit) = (self.next.previous(), log.commit());
+        let after = self.next.previous();
+        let commit = log.commit();
         let message = Message::Accept { ballot, after, payloads: Vec::new(), commit };
         effects.push_with(Effect::Send { to, message, after: None }, log.terms_after(after));
     }
@@ -151,7 +152,8 @@ impl Progress {
     /// Processes the match index from a heartbeat reply, and rewinds if an `Accept` was lost.
     /// Returns true if an ack was lost, in which case the caller must request it again.
     pub(super) fn detect_lost_ack(&mut self, matched: LogIndex, round: u64) -> bool {
-        let (previous_matched, previous_acked) = (self.previous_matched, self.previous_acked);
+        let previous_matched = self.previous_matched;
+        let previous_acked = self.previous_acked;
         self.previous_matched = Some(matched);
         self.previous_acked = Some(self.acked);
         if self.flow == Flow::Probe {
@@ -174,8 +176,10 @@ impl Progress {
     fn next_accept(&mut self, ballot: Ballot, log: &Log, limits: &Limits) -> Message {
         assert!(log.base() < self.next, "the entry was evicted");
         assert!(self.next <= log.last(), "there is nothing to send");
-        let (after, term) = (self.next.previous(), log.term_at(self.next));
-        let (mut payloads, mut bytes) = (Vec::new(), 0);
+        let after = self.next.previous();
+        let term = log.term_at(self.next);
+        let mut payloads = Vec::new();
+        let mut bytes = 0;
         for entry in log.entries_from(self.next).take_while(|it| term_of(it.ballot) == term) {
             assert!(entry.slot == self.next, "gap in the leader's log");
             let size = bytes_of(&entry.payload);

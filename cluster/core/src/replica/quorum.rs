@@ -18,11 +18,13 @@ pub(super) fn reached<T: Ord + Copy>(
     configuration: &Configuration,
     value: impl Fn(ReplicaId) -> T,
 ) -> T {
-    let (voters, needed) = (&configuration.voters[..], majority(configuration));
+    let voters = &configuration.voters[..];
+    let needed = majority(configuration);
     match *voters {
         // Fast path for the usual three voters: the median, with one call to `value` each.
         [first, second, third] if needed == 2 => {
-            let (first, second) = (value(first), value(second));
+            let first = value(first);
+            let second = value(second);
             value(third).clamp(first.min(second), first.max(second))
         }
         _ => reached_by(needed, voters.iter().map(|&voter| value(voter))),

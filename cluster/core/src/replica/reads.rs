@@ -38,7 +38,9 @@ impl Reads {
 impl Replica {
     pub(super) fn on_read(&mut self, now: Micros, read: ReadId, effects: &mut Effects) {
         let lease = self.lease_is_valid(now);
-        let (leader, index, confirmed) = (self.leader(), self.log.commit(), self.confirmed_round());
+        let leader = self.leader();
+        let index = self.log.commit();
+        let confirmed = self.confirmed_round();
         let State::Leader(leadership) = &mut self.state else {
             return effects.push(Effect::ReadRefused(read, Refusal::NotLeader { leader }));
         };

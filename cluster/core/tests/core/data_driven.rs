@@ -74,13 +74,15 @@ fn raft_has_the_same_outcome() {
     }
     datadriven::walk("tests/testdata", |file| {
         let is_shared = !PAXOS_ONLY.iter().any(|name| file.filename.contains(name));
-        let (name, mut paxos, mut raft) =
-            (file.filename.clone(), World::default(), World::default());
+        let name = file.filename.clone();
+        let mut paxos = World::default();
+        let mut raft = World::default();
         raft.run("raft");
         let mut has_second_election = false;
         file.run(|case| {
             let script = format!("{} {}", case.directive, case.input.trim());
-            let (expected, found) = (paxos.run(&script), raft.run(&script));
+            let expected = paxos.run(&script);
+            let found = raft.run(&script);
             has_second_election |= expected.contains("2.");
             match (is_shared, has_second_election) {
                 (false, _) => (),

@@ -75,7 +75,8 @@ fn promise(accepted: Vec<Entry>, commit: u64) -> Message {
 
 #[test]
 fn message_with_wrong_sender_is_ignored() {
-    let (before, others) = (follower(), ballot(9, THREE));
+    let before = follower();
+    let others = ballot(9, THREE);
     let heartbeat = |ballot| Message::Heartbeat { ballot, commit: LogIndex(2), round: 1 };
     for (from, message) in [
         (TWO, heartbeat(ballot(9, TWO))),

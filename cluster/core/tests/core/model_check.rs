@@ -211,7 +211,8 @@ impl Model for Cluster {
         let mut world = last.clone();
         match action {
             Action::Deliver(envelope) => {
-                let (from, message) = (envelope.from, envelope.message.clone());
+                let from = envelope.from;
+                let message = envelope.message.clone();
                 world.step_with(
                     envelope.to,
                     Input::Receive { from, message: message.0 },
@@ -294,7 +295,8 @@ impl World {
             if let Some(id) = self.nodes.iter().find_map(busy) {
                 self.persist(id);
             } else if let Some(envelope) = self.network.pop_first() {
-                let (from, message) = (envelope.from, envelope.message.clone());
+                let from = envelope.from;
+                let message = envelope.message.clone();
                 self.step_with(envelope.to, Input::Receive { from, message: message.0 }, message.1);
             } else {
                 break;

@@ -128,7 +128,8 @@ impl Model {
         let process =
             Process { node: ReplicaId(index as u64 + 1), run_id: 1 + self.below(1 << 40) };
         let core = Replicator::new(process, Timing::default(), &self.initial_map, self.now(index));
-        let (values, unsent) = (BTreeMap::new(), BTreeMap::new());
+        let values = BTreeMap::new();
+        let unsent = BTreeMap::new();
         Node { process, core, values, unsent, uncommitted: Vec::new(), is_confirmed: false }
     }
 
@@ -159,9 +160,11 @@ impl Model {
 
     /// Returns whether a batch must be applied.
     fn input(&mut self, index: usize, input: Input<'_>) -> bool {
-        let (now, mut effects) = (self.now(index), Vec::new());
+        let now = self.now(index);
+        let mut effects = Vec::new();
         self.nodes[index].core.step(now, input, &mut effects);
-        let (must_apply, mut refilled) = (effects.contains(&Effect::Apply), Vec::new());
+        let must_apply = effects.contains(&Effect::Apply);
+        let mut refilled = Vec::new();
         for effect in effects {
             let node = &mut self.nodes[index];
             match effect {
@@ -257,7 +260,8 @@ impl Model {
         let serving: Vec<usize> = (0..self.nodes.len()).filter(serves).collect();
         assert!(serving.len() <= 1, "nodes {serving:?} both serve {id:?}");
         let Some(&index) = serving.first().filter(|it| Some(**it) != self.paused) else { return };
-        let (value, latest) = (self.nodes[index].values.get(&id), self.acknowledged.get(&id));
+        let value = self.nodes[index].values.get(&id);
+        let latest = self.acknowledged.get(&id);
         assert!(value.is_none() || latest <= value, "{value:?} after {latest:?} in {id:?}");
         let now = self.now(index);
         let accepts_writes = self.nodes[index].core.serving(id, now).unwrap().accepts_writes;
@@ -286,7 +290,8 @@ impl Model {
             if self.has_faults && self.below(40) == 0 {
                 self.inject_fault();
             }
-            let (step, paused) = (self.step, self.paused);
+            let step = self.step;
+            let paused = self.paused;
             let is_due = |it: &mut (u64, usize, Event)| it.0 <= step && Some(it.1) != paused;
             let due: Vec<_> = self.events.extract_if(.., is_due).collect();
             due.into_iter().for_each(|(_, to, event)| self.deliver(to, event));
@@ -487,7 +492,9 @@ fn the_voters_report_the_members_that_are_no_contacts() {
         .for_each(|it| _ = model.input(it, Input::LocalKeyspacesCleared(1)));
     for is_up in [true, false] {
         model.run(STEPS_PER_SECOND);
-        let (core, now, process) = (&model.nodes[10].core, model.now(10), model.nodes[far].process);
+        let core = &model.nodes[10].core;
+        let now = model.now(10);
+        let process = model.nodes[far].process;
         assert!(!core.is_heard(process.node, now));
         assert_eq!(core.is_running(process, now), is_up);
         assert_eq!(core.behind_flush(1, now).is_empty(), !is_up);
@@ -501,7 +508,8 @@ fn the_loss_of_many_nodes_takes_few_changes_of_the_map() {
     model.set_voters(0..3);
     model.run(4 * STEPS_PER_SECOND);
     model.assert_is_settled();
-    let (epoch, lost) = (model.map.epoch(), (3..32).step_by(2));
+    let epoch = model.map.epoch();
+    let lost = (3..32).step_by(2);
     lost.clone().for_each(|node| model.isolate(node));
     model.run(2 * STEPS_PER_SECOND);
     let mut listed =

@@ -151,7 +151,8 @@ impl Caller {
     pub(crate) fn status(&self) -> impl Future<Output = Result<Status>> + Send {
         self.call(Operation { name: "info", class: Class::Monitor }, async |call| {
             let node = call.authorize(MONITOR)?;
-            let (status, members) = (node.status(), node.topology().members);
+            let status = node.status();
+            let members = node.topology().members;
             let keyspaces = node.keyspaces();
             let shards = keyspaces
                 .iter()
@@ -168,7 +169,8 @@ impl Caller {
             };
             let conditions: Vec<Condition> =
                 node.cluster_conditions().into_iter().map(condition).collect();
-            let (nodes, shards) = (members.len(), shards.count());
+            let nodes = members.len();
+            let shards = shards.count();
             Ok(Status {
                 node: status.name,
                 version: env!("CARGO_PKG_VERSION").to_owned(),

@@ -205,7 +205,8 @@ impl Manager {
     }
 
     pub(crate) async fn create_key(self, request: NewApiKey) -> Result<CreatedApiKey> {
-        let (secret, created_at_ms) = (generate_key(), clock::wall_ms());
+        let secret = generate_key();
+        let created_at_ms = clock::wall_ms();
         let id = key_id(secret.as_bytes()).expect("a generated key has an id");
         let key = StoredKey {
             user: request.user,

@@ -221,7 +221,9 @@ impl NodeSource {
         keys: &[Bytes],
     ) -> Result<(Vec<Vec<Sibling>>, Vec<Dump>)> {
         let gets = keys.iter().map(|key| Ok(BatchOperation::Get { key: key.clone() })).collect();
-        let (mut siblings, mut collections, mut size) = (Vec::new(), Vec::new(), 0);
+        let mut siblings = Vec::new();
+        let mut collections = Vec::new();
+        let mut size = 0;
         for (key, result) in keys.iter().zip(self.call.run_all(keyspace, gets).await) {
             match result {
                 Ok(BatchResult::Get(lookup)) => siblings.push(siblings_of(lookup)),

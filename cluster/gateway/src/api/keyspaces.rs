@@ -321,7 +321,8 @@ pub(crate) fn check_budget<S: Service>(
     name: &str,
     options: &KeyspaceOptions,
 ) -> std::result::Result<(), String> {
-    let (keyspaces, limit) = (shared.service.keyspaces(), shared.run.memory_limit.get());
+    let keyspaces = shared.service.keyspaces();
+    let limit = shared.run.memory_limit.get();
     let old = keyspaces.iter().find(|it| it.name == name).map_or(0, |it| it.status.bytes_max);
     let is_uncounted = keyspaces.iter().any(|it| it.name == name && it.is_unused_database());
     let uncounted = if is_uncounted { old } else { 0 };

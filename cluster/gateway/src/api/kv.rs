@@ -182,11 +182,15 @@ impl Call {
         keyspace: u8,
         operations: Vec<Result<BatchOperation>>,
     ) -> Vec<Result<BatchResult>> {
-        let (order, mut held) = (self.order(), self.reservation());
+        let order = self.order();
+        let mut held = self.reservation();
         let mut results = Vec::with_capacity(operations.len());
-        let (mut operations, mut total_size) = (operations.into_iter().peekable(), 0);
+        let mut operations = operations.into_iter().peekable();
+        let mut total_size = 0;
         while operations.peek().is_some() {
-            let (mut window, mut estimate, mut largest_put) = (Vec::new(), 0, 0);
+            let mut window = Vec::new();
+            let mut estimate = 0;
+            let mut largest_put = 0;
             while let Some(operation) = operations.next_if(|_| estimate < WINDOW_SIZE_MAX) {
                 let operation = operation.and_then(|it| it.check_room(total_size));
                 match &operation {
@@ -450,7 +454,8 @@ fn parse_siblings(reply: Reply) -> Option<Lookup> {
             return None;
         };
         let value = if let Reply::Bulk(value) = value { Some(value.clone()) } else { None };
-        let (timestamp_ms, expires_at_ms) = (timestamp.unsigned_abs(), u64::try_from(*expiry).ok());
+        let timestamp_ms = timestamp.unsigned_abs();
+        let expires_at_ms = u64::try_from(*expiry).ok();
         Some(Sibling { value, timestamp_ms, expires_at_ms })
     };
     let siblings: Vec<Sibling> = siblings.iter().map(sibling).collect::<Option<_>>()?;

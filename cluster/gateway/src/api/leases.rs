@@ -81,14 +81,16 @@ impl Caller {
         arguments: Vec<Bytes>,
     ) -> impl Future<Output = Result<Reply>> + Send {
         self.call(Operation { name, class }, async move |call| {
-            let (keyspace, key) = (call.keyspace(keyspace)?, operation.key());
+            let keyspace = call.keyspace(keyspace)?;
+            let key = operation.key();
             call.argument.set(key.clone());
             let node = call.authorize(Access::Key(Permission::Write, keyspace, key))?;
             call.validate(keyspace, &operation)?;
             call.observe(call.operation, keyspace, key);
             let owned =
                 OwnedInvocation::parse([vec![name.into(), key.clone()], arguments].concat())?;
-            let (command, mut reservation) = (&owned.borrowed(), call.reservation());
+            let command = &owned.borrowed();
+            let mut reservation = call.reservation();
             if command.key_permissions().any(|it| it.1.read) {
                 call.authorize(Access::Key(Permission::Read, keyspace, key))?;
             }

@@ -44,7 +44,8 @@ pub(crate) struct Reservation {
 impl Reservation {
     /// Creates an empty reservation.
     pub(crate) fn new(shared: &Rc<Shared<Node>>, client: &Rc<Client>, usage: Use) -> Reservation {
-        let (shared, client) = (Rc::clone(shared), Rc::clone(client));
+        let shared = Rc::clone(shared);
+        let client = Rc::clone(client);
         Reservation { shared, client, usage, size: 0, is_queued: false }
     }
 
@@ -85,7 +86,8 @@ impl Reservation {
 
     /// A client counts as stalled from its last progress for as long as it has unsent output.
     fn publish_output(&self, has_progressed: bool) {
-        let (client, unsent) = (&self.client, self.held().get());
+        let client = &self.client;
+        let unsent = self.held().get();
         if self.usage != Use::Output {
             return;
         }
@@ -110,7 +112,8 @@ impl Reservation {
     }
 
     fn fits(&self, size: usize) -> bool {
-        let (limits, held) = (self.shared.limits(), self.held().get());
+        let limits = self.shared.limits();
+        let held = self.held().get();
         match self.usage {
             Use::Input => {
                 held + size <= RETAINED_BUFFER_SIZE
@@ -118,8 +121,8 @@ impl Reservation {
             }
             Use::Pending | Use::Output => {
                 let unsent = self.client.output_allocated_bytes.get();
-                let (own, used) =
-                    (self.client.reserved_bytes.get(), self.shared.metrics.reply_bytes());
+                let own = self.client.reserved_bytes.get();
+                let used = self.shared.metrics.reply_bytes();
                 own + unsent + size <= RETAINED_BUFFER_SIZE
                     || unsent < limits.output_size_high
                         && (used == 0 || used + size <= limits.replies_total_max())

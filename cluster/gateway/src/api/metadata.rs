@@ -70,7 +70,8 @@ impl Call {
         for _ in 0..ATTEMPT_COUNT_MAX {
             match number(kind.length_command()).await {
                 Ok(length) => {
-                    let (length, expiry) = (length as u64, number("pexpiretime").await?);
+                    let length = length as u64;
+                    let expiry = number("pexpiretime").await?;
                     let metadata = Metadata { kind, length, expires_at_ms: expiry.try_into().ok() };
                     return Ok((expiry != -2).then_some(metadata));
                 }
@@ -106,7 +107,8 @@ impl Call {
         let mut words = vec![name.as_bytes(), key];
         words.extend(options.iter().map(|it| it.as_bytes()));
         let owned = OwnedInvocation::parse(OwnedCommand::of(&words).arguments)?;
-        let (command, mut reservation) = (&owned.borrowed(), self.reservation());
+        let command = &owned.borrowed();
+        let mut reservation = self.reservation();
         if command.is_on_collections() {
             reservation.grow(node.reply_size_of(keyspace, command)).await?;
         }

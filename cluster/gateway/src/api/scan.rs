@@ -138,7 +138,8 @@ impl Call {
     ) -> Result<Listed> {
         let node = self.authorize(Access::Key(Permission::Scan, keyspace, prefix))?;
         let max = successor(prefix).map_or(b"+".to_vec(), |key| [b"(", &key[..]].concat());
-        let (mut keys, mut after) = (Vec::new(), after.filter(|key| prefix <= &key[..]));
+        let mut keys = Vec::new();
+        let mut after = after.filter(|key| prefix <= &key[..]);
         // A reply may be short, and only an empty one marks the end of the range.
         for _ in 0..CALL_COUNT_MAX {
             let min = match &after {
@@ -169,7 +170,8 @@ impl Call {
         (mut cursor, mut after): (u64, Option<Bytes>),
     ) -> Result<Listed> {
         let node = self.authorize(Access::SomeKeys(Permission::Scan, keyspace))?;
-        let (pattern, order) = (prefix_pattern(prefix), self.order());
+        let pattern = prefix_pattern(prefix);
+        let order = self.order();
         let deadline_us = evenkeel_runtime::clock::monotonic_us() + DURATION_US_MAX;
         let count = if prefix.is_empty() { limit } else { LIMIT_MAX }.to_string();
         let mut listed = Vec::new();
@@ -231,7 +233,9 @@ impl Call {
         keys.retain(|(key, _)| self.allows(Access::Key(Permission::Read, keyspace, key)));
         let gets =
             keys.iter().map(|(key, _)| Ok(BatchOperation::Get { key: key.clone() })).collect();
-        let (mut entries, mut last, mut size) = (Vec::new(), None, 0);
+        let mut entries = Vec::new();
+        let mut last = None;
+        let mut size = 0;
         for ((key, position), result) in keys.into_iter().zip(self.run_all(keyspace, gets).await) {
             let item = match result {
                 Ok(BatchResult::Get(Lookup { item: Some(item), .. })) => Some(item),

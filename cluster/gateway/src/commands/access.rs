@@ -36,14 +36,13 @@ pub(crate) fn check<S: Service>(
     (row, parsed): (&Row<S>, &Parsed<'_, S>),
     arguments: &Arguments<'_>,
 ) -> Result<(), Denial> {
-    let (security, service) = (&shared.security, &*shared.service);
+    let security = &shared.security;
+    let service = &*shared.service;
     let login = client.identity.login();
     let subject =
         Subject { client: &client.identity, front_end: front_end(client), login: login.as_deref() };
-    let (name, command) = (
-        if row.is_stub() { shared.command_names[row.number] } else { row.spec.name },
-        parsed.as_typed(),
-    );
+    let name = if row.is_stub() { shared.command_names[row.number] } else { row.spec.name };
+    let command = parsed.as_typed();
     security.admit(subject, name)?;
     let mut is_admin_action = name == "flushdb" && matches!(parsed, Parsed::Data(_));
     let mut need = |access: Access<'_>| {
@@ -66,7 +65,8 @@ pub(crate) fn check_queued<S: Service>(
     ctx: &CommandContext<'_, S>,
     queued: &[Queued],
 ) -> Result<(), Denial> {
-    let (service, keyspace) = (&*ctx.shared.service, ctx.session.keyspace);
+    let service = &*ctx.shared.service;
+    let keyspace = ctx.session.keyspace;
     check_again(ctx.shared, ctx.client, |need| {
         queued.iter().try_for_each(|queued| match queued {
             Queued::Data(command) => check_data(&command.borrowed(), keyspace, need),
@@ -186,7 +186,8 @@ pub(crate) fn filter_keys<S: Service>(
     match execution {
         Execution::Done(reply) => Execution::Done(retain(shared, client, keyspace, reply)),
         Execution::Pending(reply) => {
-            let (shared, client) = (Rc::clone(shared), Rc::clone(client));
+            let shared = Rc::clone(shared);
+            let client = Rc::clone(client);
             Execution::Pending(Box::pin(async move {
                 let reply = reply.await;
                 // No periodic review covers the client of a command over REST.
@@ -315,7 +316,8 @@ mod tests {
     fn the_prefix_of_a_range_covers_all_of_its_keys() {
         use Bound::{Excluded, Included, Unbounded};
         let prefix = |min: Bound<&'static str>, max: Bound<&'static str>| {
-            let (min, max) = (min.map(str::as_bytes), max.map(str::as_bytes));
+            let min = min.map(str::as_bytes);
+            let max = max.map(str::as_bytes);
             common_prefix(&KeyRange { min, max, reverse: false, count: 1, with_values: false })
         };
         assert_eq!(prefix(Excluded("user:7"), Excluded("user;")), b"user:");

@@ -35,7 +35,8 @@ pub(crate) fn execute<S: Service>(
         EvenkeelCommand::Snapshot(command) => snapshot(command),
     };
     let reply_size = if let Operation::SnapshotNext { .. } = operation { BODY_SIZE_MAX } else { 0 };
-    let (pending, node) = (ctx.shared.service.operate(operation), ctx.shared.service.node());
+    let pending = ctx.shared.service.operate(operation);
+    let node = ctx.shared.service.node();
     let reply = Box::pin(async move {
         match pending.await {
             Ok(Operated::Done) => Reply::OK,

@@ -103,7 +103,8 @@ fn manage(manager: Manager, action: (&str, &str), words: &[String]) -> Result<Ou
 
 /// Separates the roles from `KEYSPACE=NAME`. A role can be named `keyspace`, but cannot have a `=`.
 fn user_settings(words: &[String]) -> Result<(Vec<String>, Option<String>), String> {
-    let (mut roles, mut keyspace) = (Vec::new(), None);
+    let mut roles = Vec::new();
+    let mut keyspace = None;
     for word in words {
         match word.split_once('=').filter(|(option, _)| option.eq_ignore_ascii_case("keyspace")) {
             Some(_) if keyspace.is_some() => return Err("KEYSPACE= may be given only once".into()),
@@ -126,7 +127,8 @@ fn grant(text: &str) -> Result<Grant, String> {
     let permission = |name: &str| {
         let found = Permission::ALL.into_iter().find(|it| it.name().eq_ignore_ascii_case(name));
         found.ok_or_else(|| {
-            let (name, all) = (quote(name.as_bytes()), Permission::ALL.map(Permission::name));
+            let name = quote(name.as_bytes());
+            let all = Permission::ALL.map(Permission::name);
             format!("unknown permission `{name}`: use {}", all.join(", "))
         })
     };

@@ -44,11 +44,14 @@ pub(super) fn start<S: Service>(
     pop: BlockingPop,
     command: &Invocation<'_>,
 ) -> Outcome {
-    let (shared, client, waiter) =
-        (Rc::clone(ctx.shared), Rc::clone(ctx.client), Rc::<Waiter>::default());
-    let (keyspace, order) = (ctx.session.keyspace, ctx.session.order.clone());
+    let shared = Rc::clone(ctx.shared);
+    let client = Rc::clone(ctx.client);
+    let waiter = Rc::<Waiter>::default();
+    let keyspace = ctx.session.keyspace;
+    let order = ctx.session.order.clone();
     let is_resp3 = ctx.session.protocol == Protocol::Resp3;
-    let (row, command) = (command.row, command.into_owned());
+    let row = command.row;
+    let command = command.into_owned();
     client.waiter.replace(Rc::downgrade(&waiter));
     let mut reply: PendingReply = Box::pin(async move {
         let refusal = || {
@@ -86,9 +89,12 @@ pub(super) fn await_fill<S: Service>(
     node: Rc<Node>,
     command: &Invocation<'_>,
 ) -> PendingReply {
-    let (shared, client) = (Rc::clone(ctx.shared), Rc::clone(ctx.client));
-    let (keyspace, order) = (ctx.session.keyspace, ctx.session.order.clone());
-    let (first, owned) = (node.invoke(keyspace, command, &order), command.into_owned());
+    let shared = Rc::clone(ctx.shared);
+    let client = Rc::clone(ctx.client);
+    let keyspace = ctx.session.keyspace;
+    let order = ctx.session.order.clone();
+    let first = node.invoke(keyspace, command, &order);
+    let owned = command.into_owned();
     Box::pin(async move {
         let command = &owned.borrowed();
         let is_wanted = || {
@@ -114,7 +120,9 @@ pub(super) fn read_after_pops<S>(
         return None;
     }
     ctx.session.is_barrier_pending = true;
-    let (node, order, owned) = (Rc::clone(node), ctx.session.order.clone(), command.into_owned());
+    let node = Rc::clone(node);
+    let order = ctx.session.order.clone();
+    let owned = command.into_owned();
     Some(Box::pin(async move {
         let command = &owned.borrowed();
         let pops = async {

@@ -28,7 +28,8 @@ pub(super) fn execute<S: Service>(
         }
         ClientCommand::List => {
             let now_us = clock::monotonic_us();
-            let (mut lines, is_selected) = (String::new(), extra_filter(ctx));
+            let mut lines = String::new();
+            let is_selected = extra_filter(ctx);
             ctx.shared.clients.for_each(|client| {
                 if is_selected(client) {
                     lines.push_str(&client.line(now_us, database(client)));
@@ -107,7 +108,8 @@ fn checked_name(name: &[u8], label: &str) -> Result<String, String> {
 }
 
 fn kill<S: Service>(ctx: &mut CommandContext<'_, S>, filter: &KillFilter<'_>) -> Outcome {
-    let (own_id, is_selected) = (ctx.client.id, extra_filter(ctx));
+    let own_id = ctx.client.id;
+    let is_selected = extra_filter(ctx);
     let targets: Vec<Rc<Client>> = ctx
         .shared
         .clients
@@ -131,7 +133,8 @@ fn kill<S: Service>(ctx: &mut CommandContext<'_, S>, filter: &KillFilter<'_>) ->
 
 /// Returns the filters `TYPE` and `MAXAGE`, and the ids of `CLIENT LIST`, which the parsed command lacks.
 fn extra_filter<S>(ctx: &CommandContext<'_, S>) -> impl Fn(&Client) -> bool + use<S> {
-    let (arguments, now_us) = (ctx.arguments, clock::monotonic_us());
+    let arguments = ctx.arguments;
+    let now_us = clock::monotonic_us();
     let option = |name: &str| {
         let at = (2..arguments.count()).step_by(2).rfind(|at| super::is(arguments, *at, name))?;
         arguments.get(at + 1)

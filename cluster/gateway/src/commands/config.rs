@@ -105,7 +105,8 @@ fn plan<S: Service>(
     memory_max: u64,
 ) -> Result<ClusterChange, SetError> {
     let mut change = ClusterChange::default();
-    let (mut budget, mut policy) = (None, None);
+    let mut budget = None;
+    let mut policy = None;
     let mut checked = ctx.shared.settings.borrow().clone();
     for (name, value) in pairs {
         let text = String::from_utf8_lossy(&value);

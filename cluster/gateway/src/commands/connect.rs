@@ -157,7 +157,8 @@ fn enter_initial_keyspace<S: Service>(ctx: &mut CommandContext<'_, S>) {
 }
 
 pub(super) fn select<S: Service>(ctx: &mut CommandContext<'_, S>, index: i64) -> Outcome {
-    let (service, first) = (&*ctx.shared.service, ctx.client.first_database.borrow());
+    let service = &*ctx.shared.service;
+    let first = ctx.client.first_database.borrow();
     match (u8::try_from(index), first.as_deref()) {
         (Ok(database @ ..DATABASE_COUNT), Some(first)) => {
             let name = database_name(&first.name, database);

@@ -37,7 +37,9 @@ impl Caller {
         let class = if only_reads { Class::Read } else { Class::Write };
         self.call(Operation { name: "commands", class }, async move |call| {
             call.authorize(Access::Visible(call.keyspace(keyspace)?))?;
-            let (mut replies, mut size, mut reservation) = (Vec::new(), 0, call.reservation());
+            let mut replies = Vec::new();
+            let mut size = 0;
+            let mut reservation = call.reservation();
             for words in &commands {
                 let mut output = BytesMut::new();
                 let result = match size <= REPLY_SIZE_MAX {
@@ -67,11 +69,13 @@ impl Call {
         words: &[Bytes],
         output: &mut BytesMut,
     ) -> std::result::Result<(), String> {
-        let (shared, registry, started_us) =
-            (self.shared(), &*REGISTRY.with(Rc::clone), clock::monotonic_us());
+        let shared = self.shared();
+        let registry = &*REGISTRY.with(Rc::clone);
+        let started_us = clock::monotonic_us();
         let client = &Rc::new(self.as_client().map_err(|it| access::error_text(&it))?);
         let keyspace = self.keyspace(keyspace).map_err(|it| format!("ERR {}", it.message))?;
-        let (arguments, size_max) = (&Arguments::from_bytes(words), shared.limits().bulk_size_max);
+        let arguments = &Arguments::from_bytes(words);
+        let size_max = shared.limits().bulk_size_max;
         let row = registry.find(arguments);
         let parsed = &row.parse(arguments);
         if words.iter().any(|it| size_max < it.len()) {
@@ -107,8 +111,8 @@ impl Call {
             Outcome::Encoded(bytes) => output.extend_from_slice(&bytes),
             Outcome::Nothing => write(Reply::Null),
         }
-        let (counters, duration_us) =
-            (&shared.metrics.commands[row.number], clock::monotonic_us() - started_us);
+        let counters = &shared.metrics.commands[row.number];
+        let duration_us = clock::monotonic_us() - started_us;
         counters.calls.add(1);
         counters.duration_us.add(duration_us);
         if shared.is_slow(duration_us) {

@@ -38,7 +38,8 @@ pub(crate) fn start_in_slice<S: Service>(
     ctx: &mut CommandContext<'_, S>,
     command: &Invocation<'_>,
 ) -> DataOutcome {
-    let (service, keyspace) = (&ctx.shared.service, ctx.session.keyspace);
+    let service = &ctx.shared.service;
+    let keyspace = ctx.session.keyspace;
     let mut delayed = None;
     if command.is_on_collections()
         && !command.has_key_patterns()
@@ -117,10 +118,13 @@ pub(super) fn read_later<S: Service>(
     ctx: &CommandContext<'_, S>,
     owned: OwnedInvocation,
 ) -> PendingReply {
-    let (shared, client) = (Rc::clone(ctx.shared), Rc::clone(ctx.client));
-    let (keyspace, order) = (ctx.session.keyspace, ctx.session.order.clone());
+    let shared = Rc::clone(ctx.shared);
+    let client = Rc::clone(ctx.client);
+    let keyspace = ctx.session.keyspace;
+    let order = ctx.session.order.clone();
     Box::pin(async move {
-        let (command, arguments) = (&owned.borrowed(), &Arguments::from_bytes(owned.arguments()));
+        let command = &owned.borrowed();
+        let arguments = &Arguments::from_bytes(owned.arguments());
         let execution = shared.service.start_command(keyspace, (command, arguments), &order);
         filter_keys(&shared, &client, keyspace, command, execution).reply().await
     })

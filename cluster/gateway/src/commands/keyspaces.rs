@@ -95,7 +95,8 @@ pub(super) fn rows<S: Service>() -> Vec<Row<S>> {
 
 /// Returns whether `SELECT` names the connection's keyspace. Some clients repeat it after a script.
 fn is_selected<S: Service>(ctx: &CommandContext<'_, S>) -> bool {
-    let (name, keyspace) = (ctx.arguments.get(1), ctx.session.keyspace);
+    let name = ctx.arguments.get(1);
+    let keyspace = ctx.session.keyspace;
     ctx.session.missing_keyspace().is_none()
         && match name.and_then(parse_integer) {
             None => {
@@ -133,14 +134,16 @@ fn subcommand<S: Service>(
     ctx: &CommandContext<'_, S>,
     words: &[String],
 ) -> Result<Outcome, String> {
-    let (service, security) = (&ctx.shared.service, &ctx.shared.security);
+    let service = &ctx.shared.service;
+    let security = &ctx.shared.security;
     let verb = words.first().map(|word| word.to_ascii_uppercase()).unwrap_or_default();
     Ok(match (verb.as_str(), words.get(1..).unwrap_or_default()) {
         ("HELP", []) => {
             Outcome::Reply(Reply::Array(USAGE.iter().copied().map(Reply::simple).collect()))
         }
         ("LIST", []) => {
-            let (mut all, login) = (service.keyspaces(), ctx.client.identity.login());
+            let mut all = service.keyspaces();
+            let login = ctx.client.identity.login();
             all.retain(|it| {
                 security.allows(&**service, login.as_deref(), Access::Visible(it.number))
             });
@@ -196,8 +199,8 @@ fn subcommand<S: Service>(
 }
 
 fn create_databases<S: Service>(service: &Rc<S>, name: &str) -> Result<Outcome, String> {
-    let (node, first) =
-        (service.node().ok_or("this server has no databases")?, find(&**service, name)?);
+    let node = service.node().ok_or("this server has no databases")?;
+    let first = find(&**service, name)?;
     Ok(Outcome::pending(async move {
         node.create_databases(&first).await.map_or_else(Reply::from, |()| Reply::OK)
     }))
@@ -215,7 +218,8 @@ fn alter<S: Service>(
     name: &str,
     rest: &[String],
 ) -> Result<Outcome, String> {
-    let (service, login) = (&ctx.shared.service, ctx.client.identity.login());
+    let service = &ctx.shared.service;
+    let login = ctx.client.identity.login();
     let (mode, options) = options(rest, ctx.arguments)?;
     if mode.is_some() && mode != Some(find(&**service, name)?.mode) {
         return Err("the replication mode of a keyspace cannot be changed".to_owned());
@@ -256,7 +260,8 @@ fn options(
     words: &[String],
     arguments: &Arguments<'_>,
 ) -> Result<(Option<Mode>, KeyspaceOptions), String> {
-    let (mut mode, mut options) = (None, KeyspaceOptions::default());
+    let mut mode = None;
+    let mut options = KeyspaceOptions::default();
     for (position, pair) in (4..).step_by(2).zip(words.chunks(2)) {
         let [option, value] = pair else { return Err(format!("`{}` needs a value", pair[0])) };
         let option = option.to_ascii_uppercase();

@@ -44,8 +44,10 @@ async fn reply<S: Service>(shared: Rc<Shared<S>>) -> Reply {
 }
 
 fn own_fields(data: &InfoData<'_>) -> Vec<(&'static str, Reply)> {
-    let (total, peak) = (info::memory_used(data), info::memory_peak(data));
-    let (dataset, key_count) = (data.sum(|it| it.bytes_used), data.sum(|it| it.keys));
+    let total = info::memory_used(data);
+    let peak = info::memory_peak(data);
+    let dataset = data.sum(|it| it.bytes_used);
+    let key_count = data.sum(|it| it.keys);
     let resident = data.usage.resident_bytes;
     let ratio = |part: u64, whole: u64| part as f64 / whole.max(1) as f64;
     vec![

@@ -160,8 +160,10 @@ fn consistency(session: &Session, arguments: &Arguments<'_>) -> Result<Outcome, 
 
 /// `EVENKEEL REPAIR keyspace shard`.
 fn repair<S: Service>(ctx: &mut CommandContext<'_, S>) -> Outcome {
-    let (service, words) = (&ctx.shared.service, keyspaces::words(ctx.arguments));
-    let (name, shard) = (&words[2], &words[3]);
+    let service = &ctx.shared.service;
+    let words = keyspaces::words(ctx.arguments);
+    let name = &words[2];
+    let shard = &words[3];
     let started = keyspaces::find(&**service, name).and_then(|keyspace| {
         Ok(service.repair_shard(keyspace.number, keyspaces::number("the shard", shard)?))
     });

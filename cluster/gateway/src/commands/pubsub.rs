@@ -106,7 +106,8 @@ fn publish<S: Service>(ctx: &mut CommandContext<'_, S>) -> Result<Outcome, Strin
 
 /// The confirmations wait until the peers know, so a later publication on any node arrives.
 fn subscribe<S: Service>(ctx: &CommandContext<'_, S>, kind: Kind) -> Result<Outcome, String> {
-    let ([verb, _], names) = (VERBS[kind as usize], checked_names(ctx.arguments, 1, kind)?);
+    let [verb, _] = VERBS[kind as usize];
+    let names = checked_names(ctx.arguments, 1, kind)?;
     if ctx.client.is_on_sentinel_port.get() {
         return subscribe_to_sentinel(ctx, kind, &names);
     }
@@ -154,7 +155,8 @@ fn subscribe_to_sentinel<S: Service>(
 }
 
 fn unsubscribe<S: Service>(ctx: &CommandContext<'_, S>, kind: Kind) -> Result<Outcome, String> {
-    let ([_, verb], mut names) = (VERBS[kind as usize], checked_names(ctx.arguments, 1, kind)?);
+    let [_, verb] = VERBS[kind as usize];
+    let mut names = checked_names(ctx.arguments, 1, kind)?;
     let broker = ctx.shared.broker().ok_or(NEEDS_NODE)?;
     let all = names.is_empty().then(|| ctx.client.subscriptions.names(kind));
     names.extend(all.iter().flatten().map(|name| &name[..]));
@@ -194,7 +196,8 @@ fn list<S: Service>(ctx: &CommandContext<'_, S>, kind: Kind) -> Result<Outcome, 
 }
 
 fn count<S: Service>(ctx: &CommandContext<'_, S>, kind: Kind) -> Result<Outcome, String> {
-    let (broker, mut pairs) = (ctx.shared.broker().ok_or(NEEDS_NODE)?, Vec::new());
+    let broker = ctx.shared.broker().ok_or(NEEDS_NODE)?;
+    let mut pairs = Vec::new();
     for name in checked_names(ctx.arguments, 2, kind)? {
         if !may_see(ctx, name) {
             authorize(

@@ -40,7 +40,8 @@ fn execute<S: Service>(ctx: &mut CommandContext<'_, S>) -> Outcome {
 
 /// Returns `None` for `STATUS`.
 fn parse(words: &[String]) -> Result<Option<RebalancerChange>, String> {
-    let (mut change, usage) = (RebalancerChange::default(), || format!("use EVENKEEL {USAGE}"));
+    let mut change = RebalancerChange::default();
+    let usage = || format!("use EVENKEEL {USAGE}");
     let (verb, options) = words.split_first().ok_or_else(usage)?;
     match (&*verb.to_ascii_uppercase(), options.len()) {
         ("STATUS", 0) => return Ok(None),

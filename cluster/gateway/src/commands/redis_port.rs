@@ -57,7 +57,8 @@ pub(crate) fn execute<S: Service>(
     command: &Command<'_>,
 ) -> Option<Outcome> {
     let first = ctx.client.first_database.borrow().clone()?;
-    let (shared, node) = (ctx.shared, ctx.shared.service.node()?);
+    let shared = ctx.shared;
+    let node = ctx.shared.service.node()?;
     Some(match command {
         Command::Info { .. } => {
             let databases = databases(&node, &first.name);
@@ -81,7 +82,8 @@ pub(crate) fn execute<S: Service>(
 
 /// Empties the sixteen databases, and no other keyspace. Returns `None` on the other port.
 pub(super) fn flush_all<S: Service>(ctx: &CommandContext<'_, S>) -> Option<Outcome> {
-    let (first, node) = (ctx.client.first_database.borrow().clone()?, ctx.shared.service.node()?);
+    let first = ctx.client.first_database.borrow().clone()?;
+    let node = ctx.shared.service.node()?;
     let flushes =
         join_all(
             (0..DATABASE_COUNT).filter_map(|database| {
@@ -181,7 +183,8 @@ async fn count_keys(node: &Rc<Node>, own_name: &str, keyspace: &mut KeyspaceInfo
     }
     let count = node.parse_and_invoke(keyspace.number, &[b"DBSIZE"], &PipelineOrder::default());
     if let Reply::Integer(count) = count.reply().await {
-        let (status, count) = (&mut keyspace.status, count.unsigned_abs());
+        let status = &mut keyspace.status;
+        let count = count.unsigned_abs();
         status.volatile_keys = status.volatile_keys.saturating_mul(count) / status.keys.max(1);
         status.keys = count;
     }

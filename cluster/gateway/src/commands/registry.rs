@@ -162,7 +162,8 @@ impl<S: Service> Registry<S> {
     }
 
     fn search(&self, arguments: &Arguments<'_>) -> usize {
-        let (mut name, mut found) = (SmallVec::<[u8; 32]>::new(), self.rows.len() - 1);
+        let mut name = SmallVec::<[u8; 32]>::new();
+        let mut found = self.rows.len() - 1;
         let is_word = |word: &&[u8]| word.len() <= WORD_SIZE_MAX && !word.contains(&b'|');
         for word in arguments.iter().take(3).take_while(is_word) {
             name.extend(word.iter().map(u8::to_ascii_lowercase));

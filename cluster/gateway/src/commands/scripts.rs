@@ -187,7 +187,8 @@ fn load<S: Service>(ctx: &mut CommandContext<'_, S>) -> Outcome {
         Ok(source) => source,
         Err(text) => return Outcome::error(text),
     };
-    let (shared, node) = (Rc::clone(ctx.shared), sharing_node(ctx.shared, ctx.client));
+    let shared = Rc::clone(ctx.shared);
+    let node = sharing_node(ctx.shared, ctx.client);
     let owner = owner_of(ctx.client);
     // `EXEC` cannot wait between its commands, so a syntax error shows when the script runs.
     if ctx.exec.is_some() {
@@ -228,7 +229,8 @@ async fn share<S: Service>(
 
 /// A client does not load a script that exists, so on `listen.redis` it must exist for all nodes.
 fn exists<S: Service>(ctx: &mut CommandContext<'_, S>) -> Outcome {
-    let (mut cache, mut unshared) = (cache(ctx.shared), BTreeMap::new());
+    let mut cache = cache(ctx.shared);
+    let mut unshared = BTreeMap::new();
     let found = Reply::Array(Vec::from_iter(ctx.arguments.list(2).iter().map(|digest| {
         let Some(source) = cache.get(digest) else { return Reply::Integer(0) };
         if cache.origin(&source.digest) != Some(Origin::Cluster) {

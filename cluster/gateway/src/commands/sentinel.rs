@@ -82,7 +82,8 @@ fn about_service<S: Service>(
 }
 
 fn masters<S: Service>(ctx: &CommandContext<'_, S>) -> Result<Outcome, String> {
-    let (view, names) = (View::of(ctx)?, ctx.shared.sentinel.listed_names());
+    let view = View::of(ctx)?;
+    let names = ctx.shared.sentinel.listed_names();
     let known = names.iter().filter(|_| !view.nodes.is_empty());
     Ok(Reply::Array(known.map(|name| view.master(name)).collect()).into())
 }

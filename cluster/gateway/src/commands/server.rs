@@ -109,7 +109,8 @@ fn cluster_command<S: Service>(
     ctx: &CommandContext<'_, S>,
     command: &ClusterCommand<'_>,
 ) -> Outcome {
-    let (shared, keyspace) = (ctx.shared, ctx.session.keyspace);
+    let shared = ctx.shared;
+    let keyspace = ctx.session.keyspace;
     let local_ip = ctx.client.local_address.ip();
     let cached = |view| {
         Outcome::Encoded(shared.topology_reply(view, keyspace, ctx.session.protocol, local_ip))

@@ -64,7 +64,8 @@ pub(super) fn origin<S: Service>(ctx: &CommandContext<'_, S>) -> Option<u64> {
 
 fn switch<S: Service>(ctx: &mut CommandContext<'_, S>) -> Result<Outcome, String> {
     (ctx.session.has_caching_choice, ctx.session.tracks_scripts) = (false, false);
-    let (shared, id) = (Rc::clone(ctx.shared), ctx.client.id);
+    let shared = Rc::clone(ctx.shared);
+    let id = ctx.client.id;
     if is(ctx.arguments, 2, "off") {
         shared.push.tracking.borrow_mut().stop(ctx.client);
         shared.update_change_subscription();
@@ -104,7 +105,8 @@ fn may_switch(old: Mode, new: Mode) -> bool {
 
 /// Returns the options, and the client's earlier and new prefixes.
 fn parse_options<S: Service>(ctx: &CommandContext<'_, S>) -> Result<(Options, Vec<Bytes>), String> {
-    let (mut options, mut words) = (Options::default(), ctx.arguments.list(3).iter());
+    let mut options = Options::default();
+    let mut words = ctx.arguments.list(3).iter();
     let mut prefixes = ctx.shared.push.tracking.borrow().prefixes_of(ctx.client.id).to_vec();
     let syntax = || CommandError::Syntax.to_string();
     while let Some(word) = words.next() {

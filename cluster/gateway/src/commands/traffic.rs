@@ -109,7 +109,8 @@ fn monitor<S: Service>(ctx: &mut CommandContext<'_, S>) -> Outcome {
 }
 
 fn hot_keys<S: Service>(ctx: &CommandContext<'_, S>) -> Result<Outcome, String> {
-    let (mut keyspace, mut count) = (None, HOT_KEY_COUNT_DEFAULT);
+    let mut keyspace = None;
+    let mut count = HOT_KEY_COUNT_DEFAULT;
     for pair in words(ctx.arguments)[2..].chunks(2) {
         match (&*pair[0].to_ascii_uppercase(), pair.get(1)) {
             ("KEYSPACE", Some(name)) => keyspace = Some(find(&*ctx.shared.service, name)?.number),
@@ -120,7 +121,8 @@ fn hot_keys<S: Service>(ctx: &CommandContext<'_, S>) -> Result<Outcome, String> 
     if !(1..=HOT_KEY_COUNT_MAX).contains(&count) {
         return Err(format!("COUNT must be 1 to {HOT_KEY_COUNT_MAX}"));
     }
-    let (shared, client) = (Rc::clone(ctx.shared), Rc::clone(ctx.client));
+    let shared = Rc::clone(ctx.shared);
+    let client = Rc::clone(ctx.client);
     Ok(Outcome::pending(async move {
         let may_see = |keyspace, key: &[u8]| {
             shared.allows(&client, Access::Key(Permission::Scan, keyspace, key))

@@ -87,7 +87,8 @@ fn watch<S: Service>(ctx: &mut CommandContext<'_, S>, keys: Vec<Bytes>) -> Outco
         session.watches.was_rejected = true;
         return Outcome::error(format!("ERR more than {count_max} keys watched"));
     }
-    let (count, size) = (keys.len(), keys.iter().map(Bytes::len).sum::<usize>());
+    let count = keys.len();
+    let size = keys.iter().map(Bytes::len).sum::<usize>();
     let total = ctx.shared.metrics.query_bytes.get() as usize;
     let own = session.watches.size;
     if let Err(text) = check_total(own + size, own.max(total) + size, &limits) {
@@ -96,8 +97,8 @@ fn watch<S: Service>(ctx: &mut CommandContext<'_, S>, keys: Vec<Bytes>) -> Outco
     }
     session.watches.count += count;
     session.watches.size += size;
-    let (versions, failed_count) =
-        (Rc::clone(&session.watches.versions), Rc::clone(&session.watches.failed_count));
+    let versions = Rc::clone(&session.watches.versions);
+    let failed_count = Rc::clone(&session.watches.failed_count);
     let lookup = ctx.shared.service.watch(session.keyspace, keys, &session.order);
     Outcome::pending(async move {
         match lookup.await {
@@ -129,7 +130,9 @@ pub(crate) fn queue<S: Service>(
     limits: &Limits,
 ) -> Outcome {
     let allowed = check_allowed(ctx, row, parsed);
-    let (service, keyspace, arguments) = (&ctx.shared.service, ctx.session.keyspace, ctx.arguments);
+    let service = &ctx.shared.service;
+    let keyspace = ctx.session.keyspace;
+    let arguments = ctx.arguments;
     let transaction = ctx.session.transaction.as_mut().expect("the caller has checked that");
     let is_script = row.spec.group == "scripting" && row.spec.has_keys();
     let (first_key, is_write) = match parsed {
@@ -269,7 +272,8 @@ fn exec<S: Service>(ctx: &mut CommandContext<'_, S>) -> Outcome {
     if let Err(denial) = check_queued(ctx, &transaction.commands) {
         return Outcome::error(error_text(&denial));
     }
-    let (mut exec, mut local_size) = (Exec::new(transaction.first_write.unwrap_or(0)), 0);
+    let mut exec = Exec::new(transaction.first_write.unwrap_or(0));
+    let mut local_size = 0;
     for queued in transaction.commands {
         match queued {
             Queued::Data(command)

@@ -25,15 +25,18 @@ pub(super) fn execute<S: Service>(
     if ctx.exec.is_some() {
         return current_count(ctx);
     }
-    let (service, client) = (Rc::clone(&ctx.shared.service), Rc::clone(ctx.client));
-    let (keyspace, order) = (ctx.session.keyspace, ctx.session.order.clone());
+    let service = Rc::clone(&ctx.shared.service);
+    let client = Rc::clone(ctx.client);
+    let keyspace = ctx.session.keyspace;
+    let order = ctx.session.order.clone();
     let wanted = usize::try_from(replica_count).unwrap_or(0);
     let is_cancelled = Rc::new(Cell::new(false));
     ctx.session.cancel_wait = Some(Rc::clone(&is_cancelled));
     Outcome::pending(async move {
         let node = service.node();
         let followers = node.as_ref().and_then(|node| node.follower_counter(keyspace));
-        let (mut count, mut pause) = (0, PAUSE_MIN);
+        let mut count = 0;
+        let mut pause = PAUSE_MIN;
         let wait = async {
             loop {
                 let counted = match (&followers, &node) {

@@ -64,7 +64,8 @@ impl<S: Service> Connection<S> {
         if session.mute == Mute::Next {
             session.mute = Mute::Off;
         }
-        let (keyspace, started_us) = (session.keyspace, stopwatch.since_us());
+        let keyspace = session.keyspace;
+        let started_us = stopwatch.since_us();
         let request = Request { number, keyspace, arguments, size, started_us, suppressed };
         let parsed = row.parse(arguments);
         if !self.client.inbox.is_empty() {
@@ -173,8 +174,9 @@ impl<S: Service> Connection<S> {
         (row, parsed): (&Row<S>, &Parsed<'_, S>),
         request: &Request<'_>,
     ) -> Option<String> {
-        let (shared, client, is_data) =
-            (&self.shared, &self.client, matches!(parsed, Parsed::Data(_)));
+        let shared = &self.shared;
+        let client = &self.client;
+        let is_data = matches!(parsed, Parsed::Data(_));
         // This comes first, because no grant can be checked against a missing keyspace.
         if let Some(missing) = session.missing_keyspace()
             && !shared.security.must_log_in(&client.identity)
@@ -259,7 +261,8 @@ impl<S: Service> Connection<S> {
         command: &Invocation<'_>,
         request: &Request<'_>,
     ) -> bool {
-        let (service, call) = (&self.shared.service, (command, request.arguments));
+        let service = &self.shared.service;
+        let call = (command, request.arguments);
         let is_done = self.replies.borrow_mut().write(|output| {
             let size_before = output.len();
             let writer = ReplyWriter { output, protocol: session.protocol };
@@ -361,8 +364,8 @@ impl<S: Service> Connection<S> {
             parsed.as_typed(),
             Some(Command::Client(ClientCommand::Reply(ReplyMode::On)) | Command::Reset)
         );
-        let (size, suppressed) =
-            (request.size + queued_size, request.suppressed && !enables_replies);
+        let size = request.size + queued_size;
+        let suppressed = request.suppressed && !enables_replies;
         self.reply(session, outcome, &Request { size, suppressed, ..*request })
     }
 

@@ -30,7 +30,8 @@ impl Gateway {
     ///
     /// `save` gets each new state for `restore_accounts`, and returns whether it has stored it.
     pub async fn follow_accounts(&self, save: impl AsyncFnMut(Vec<u8>) -> bool) -> Infallible {
-        let (store, node) = (&self.authenticator().store, &self.shared.service);
+        let store = &self.authenticator().store;
+        let node = &self.shared.service;
         let (Either::Left(never) | Either::Right(never)) =
             either(store.poll(node), store.save_changes(node, save)).await;
         never

@@ -91,7 +91,8 @@ impl Admin for AdminService {
         request: Request<v1::TransferLeaderRequest>,
     ) -> Answer<v1::Placement> {
         let (caller, v1::TransferLeaderRequest { shard, to }) = split(request);
-        let (shard, to) = (narrow("shard", shard)?, (!to.is_empty()).then_some(to));
+        let shard = narrow("shard", shard)?;
+        let to = (!to.is_empty()).then_some(to);
         act(&caller, Action::TransferLeader { shard, to }).await
     }
 

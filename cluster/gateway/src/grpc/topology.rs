@@ -16,7 +16,8 @@ impl Topology for TopologyService {
         request: Request<v1::GetStatusRequest>,
     ) -> Answer<v1::GetTopologyResponse> {
         let (caller, _) = split(request);
-        let (members, rebalancer) = (caller.nodes().await?, caller.rebalancer().await?);
+        let members = caller.nodes().await?;
+        let rebalancer = caller.rebalancer().await?;
         let members = members.into_iter().filter_map(|it| {
             Some(v1::MemberLiveness { name: it.name, liveness: it.liveness?.to_owned() })
         });

@@ -53,7 +53,8 @@ pub(super) async fn serve(
             connection.graceful_shutdown();
         }
         while let Some((request, responder)) = ready!(connection.poll_accept(context)?) {
-            let (server, client) = (Rc::clone(server), Rc::clone(client));
+            let server = Rc::clone(server);
+            let client = Rc::clone(client);
             spawn(async move {
                 if let Err(error) = answer(&server, &client, request, responder).await {
                     tracing::debug!(id = client.id, %error, "an HTTP/2 stream failed");

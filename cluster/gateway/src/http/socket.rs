@@ -32,7 +32,8 @@ impl Socket {
 
     /// Returns whether the input starts as the HTTP/2 preface does. It consumes nothing.
     pub(super) async fn is_http2(&mut self) -> io::Result<bool> {
-        let (mut start, mut size) = ([0; PREFACE_START.len()], 0);
+        let mut start = [0; PREFACE_START.len()];
+        let mut size = 0;
         while size < start.len() && PREFACE_START.starts_with(&start[..size]) {
             match self.read(&mut start[size..]).await? {
                 0 => break,

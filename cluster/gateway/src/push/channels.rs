@@ -40,10 +40,8 @@ impl Channels {
             .subscribers
             .get(&client.id)
             .map_or_else(|| client.identity.user_name(), |it| it.user.clone());
-        let (own, added) = (
-            self.by_user.get(&user).copied().unwrap_or_default(),
-            [names.len(), names.iter().map(|it| it.len()).sum()],
-        );
+        let own = self.by_user.get(&user).copied().unwrap_or_default();
+        let added = [names.len(), names.iter().map(|it| it.len()).sum()];
         for (index, (max, what)) in LIMITS.into_iter().enumerate() {
             if max / 4 * 3 < own[index] + added[index] {
                 return Err(format!(
@@ -75,7 +73,8 @@ impl Channels {
         if !client.subscriptions.0.borrow_mut()[kind as usize].remove(name) {
             return false;
         }
-        let (names, user) = (&mut self.by_kind[kind as usize], &self.subscribers[&client.id].user);
+        let names = &mut self.by_kind[kind as usize];
+        let user = &self.subscribers[&client.id].user;
         let clients = names.get_mut(name).expect("a subscription is in both indexes");
         clients.remove(&client.id);
         if clients.is_empty() {
@@ -139,7 +138,8 @@ mod tests {
 
     #[test]
     fn one_user_cannot_take_all_subscriptions() {
-        let (mut channels, address) = (Channels::default(), ([127, 0, 0, 1], 1).into());
+        let mut channels = Channels::default();
+        let address = ([127, 0, 0, 1], 1).into();
         let client = Rc::new(Client::new(1, address, address, 0));
         let check =
             |channels: &Channels, count| channels.check_room(&client, &vec![&b"news"[..]; count]);

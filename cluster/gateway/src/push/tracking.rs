@@ -232,7 +232,8 @@ mod tests {
 
     #[test]
     fn a_full_table_invalidates_each_key_that_it_forgets() {
-        let (mut tracking, address) = (Tracking::default(), ([127, 0, 0, 1], 1).into());
+        let mut tracking = Tracking::default();
+        let address = ([127, 0, 0, 1], 1).into();
         tracking.start(&Rc::new(Client::new(1, address, address, 0)), Options::default());
         let cached = RefCell::new(BTreeSet::new());
         let forget = |it: Invalidation<'_>| assert!(cached.borrow_mut().remove(it.key.unwrap()));

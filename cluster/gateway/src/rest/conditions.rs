@@ -86,7 +86,8 @@ impl Tags {
         if !headers.contains_key(name) {
             return Ok(None);
         }
-        let (mut versions, mut count) = (Vec::new(), 0);
+        let mut versions = Vec::new();
+        let mut count = 0;
         for value in headers.get_all(name) {
             let mut rest = value.as_bytes().trim_ascii();
             if rest == b"*" {

@@ -95,7 +95,8 @@ async fn list_elements(
     QueryOf(query): QueryOf<ElementsQuery>,
 ) -> Result<Response> {
     let (keyspace, key) = path.decode(query.key_encoding)?;
-    let (limit, token) = (query.limit.unwrap_or_default(), query.page_token.unwrap_or_default());
+    let limit = query.limit.unwrap_or_default();
+    let token = query.page_token.unwrap_or_default();
     let page = caller.elements(&keyspace, key.clone(), limit, token).await?;
     let page = page.ok_or_else(|| not_found(&key))?;
     Ok(json_response(&ElementPage {
@@ -109,7 +110,8 @@ async fn list_elements(
 
 impl Element {
     fn new(elements::Element { field, value, score, entry }: elements::Element) -> Element {
-        let ((field, field_base64), (value, value_base64)) = (encode(field), encode(value));
+        let (field, field_base64) = encode(field);
+        let (value, value_base64) = encode(value);
         let (id, fields) =
             entry.map(|(id, all)| (id, all.into_iter().map(Element::new).collect())).unzip();
         Element {

@@ -65,7 +65,8 @@ async fn list_keys(
     let encoded = query.prefix.and(uri.query()).and_then(|query| {
         query_pairs(query).find_map(|(name, value)| (name == "prefix").then_some(value))
     });
-    let (with_values, with_metadata) = (query.values == Some(true), query.metadata == Some(true));
+    let with_values = query.values == Some(true);
+    let with_metadata = query.metadata == Some(true);
     let scan = Scan {
         prefix: percent_decode(&encoded.unwrap_or_default().replace('+', " "))?.into(),
         limit: query.limit.unwrap_or_default(),

@@ -163,7 +163,8 @@ impl Firewall {
         if !self.allows(listener, ip) {
             return Err("the address is not allowed on this listener");
         }
-        let (address, options) = (self.address(ip), self.options.borrow());
+        let address = self.address(ip);
+        let options = self.options.borrow();
         address.connected_us.set(now_us);
         if exceeds(&address, options.address_connection_count_max) {
             Err("`firewall.address_connection_count_max` is exceeded")
@@ -331,7 +332,8 @@ fn exceeds<T>(record: &Rc<T>, max: usize) -> bool {
 
 /// Makes a secret the latest of a list. Returns whether the list had it.
 fn remember(list: &RefCell<VecDeque<[u8; 32]>>, secret: &[u8]) -> bool {
-    let (hash, mut list) = (hash(secret), list.borrow_mut());
+    let hash = hash(secret);
+    let mut list = list.borrow_mut();
     let was_listed = list.contains(&hash);
     list.retain(|other| *other != hash);
     list.push_front(hash);

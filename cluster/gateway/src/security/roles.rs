@@ -241,7 +241,8 @@ mod tests {
     use super::*;
 
     fn allows(grant: Grant, access: Access<'_>) -> bool {
-        let (name, roles) = ("user".to_owned(), Vec::new());
+        let name = "user".to_owned();
+        let roles = Vec::new();
         let principal =
             Principal { name, roles, grants: vec![grant], expires_at_ms: None, keyspace: None };
         principal.allows(access, |name| (name == "carts").then_some(3))

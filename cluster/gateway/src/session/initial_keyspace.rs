@@ -57,7 +57,8 @@ impl Session {
         database: u8,
         service: &impl Service,
     ) {
-        let (name, user) = (database_name(&first.name, database), first.user.clone());
+        let name = database_name(&first.name, database);
+        let user = first.user.clone();
         let keyspace = Rc::new(InitialKeyspace { name, user, database });
         self.keyspace_choice = KeyspaceChoice::Initial { keyspace, exists: false };
         self.resolve_keyspace(service);

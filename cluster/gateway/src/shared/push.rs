@@ -65,7 +65,8 @@ impl<S: Service> Listener for Shared<S> {
 
     /// A closed connection is the only sign of a loss that clients understand.
     fn on_loss(&self, loss: Loss) {
-        let (channels, mut count) = (self.push.channels.borrow(), 0);
+        let channels = self.push.channels.borrow();
+        let mut count = 0;
         let has_events = self.settings.borrow().notifications.is_enabled()
             || self.redis_notifications().is_enabled();
         self.clients.for_each(|client| {
@@ -281,7 +282,8 @@ impl<S: Service> Shared<S> {
     }
 
     pub(crate) fn push_figures(&self) -> PushFigures {
-        let (channels, broker) = (self.push.channels.borrow(), self.broker());
+        let channels = self.push.channels.borrow();
+        let broker = self.broker();
         PushFigures {
             channels: channels.name_count(Kind::Channel) as u64,
             patterns: channels.name_count(Kind::Pattern) as u64,

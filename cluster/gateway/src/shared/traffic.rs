@@ -78,7 +78,8 @@ impl<S: Service> Shared<S> {
     /// Sends a command of any node to this node's clients of `MONITOR`.
     pub(super) fn deliver_command(&self, command: &MonitoredCommand) {
         let MonitoredCommand { time_us, keyspace, client: address, words } = command;
-        let (seconds, micros) = (time_us / 1_000_000, time_us % 1_000_000);
+        let seconds = time_us / 1_000_000;
+        let micros = time_us % 1_000_000;
         for client in self.traffic.monitors.borrow().iter().filter_map(|id| self.clients.get(*id)) {
             if !self.allows(&client, Access::Cluster(Permission::Admin)) {
                 client.close(CloseReason::Killed); // Its permission was withdrawn.
@@ -98,7 +99,8 @@ impl<S: Service> Shared<S> {
         count: usize,
         may_see: impl Fn(u8, &[u8]) -> bool,
     ) -> HotKeyReport {
-        let (mut keys, mut missing_nodes) = (self.sampled_keys(keyspace), Vec::new());
+        let mut keys = self.sampled_keys(keyspace);
+        let mut missing_nodes = Vec::new();
         if let Some(broker) = self.broker() {
             let of_peers = broker.hot_keys_of_peers(keyspace).await;
             keys.extend(of_peers.keys);
@@ -136,7 +138,8 @@ impl<S: Service> Shared<S> {
 
 /// Quotes the words as Redis does, up to `SHOWN_SIZE_MAX` bytes of them.
 fn quote<'a>(mut words: impl Iterator<Item = &'a [u8]>) -> String {
-    let (mut text, mut size_left) = (String::new(), SHOWN_SIZE_MAX);
+    let mut text = String::new();
+    let mut size_left = SHOWN_SIZE_MAX;
     while size_left != 0
         && let Some(word) = words.next()
     {

@@ -11,7 +11,8 @@ impl<S: Service> Shared<S> {
     /// Collects the inputs of `INFO` and `/metrics`, and passes them to `format`.
     pub(crate) fn with_info_data<T>(&self, format: impl FnOnce(&InfoData<'_>) -> T) -> T {
         let now_us = clock::monotonic_us();
-        let (mut client_output_max, mut client_query_max) = (0, 0);
+        let mut client_output_max = 0;
+        let mut client_query_max = 0;
         self.clients.for_each(|client| {
             client_output_max = client_output_max.max(client.output_bytes.get());
             client_query_max = client_query_max.max(client.query_bytes.get());

@@ -165,7 +165,8 @@ pub(crate) fn memory_peak(data: &InfoData<'_>) -> u64 {
 }
 
 pub(crate) fn fragmentation_ratio(data: &InfoData<'_>) -> String {
-    let (resident, used) = (data.usage.resident_bytes, memory_used(data));
+    let resident = data.usage.resident_bytes;
+    let used = memory_used(data);
     format!("{:.2}", if used == 0 { 0.0 } else { resident as f64 / used as f64 })
 }
 
@@ -187,7 +188,8 @@ pub(crate) fn log_free_bytes(status: &NodeStatus) -> Option<u64> {
 
 pub(crate) fn command_stats(text: &mut Text, data: &InfoData<'_>) {
     for (name, counters) in data.command_names.iter().zip(&data.metrics.commands) {
-        let (calls, rejected) = (counters.calls.get(), counters.rejected.get());
+        let calls = counters.calls.get();
+        let rejected = counters.rejected.get();
         if calls == 0 && rejected == 0 {
             continue;
         }
@@ -232,7 +234,8 @@ pub(crate) fn databases(text: &mut Text, data: &InfoData<'_>) {
 /// parse a value with `=` as a list of `name=value` pairs.
 pub(crate) fn conditions(text: &mut Text, data: &InfoData<'_>) {
     for (number, condition) in data.conditions.iter().enumerate() {
-        let (kind, duration_s) = (condition.kind.name(), condition.duration_us / 1_000_000);
+        let kind = condition.kind.name();
+        let duration_s = condition.duration_us / 1_000_000;
         let peer = condition.peer.as_deref().unwrap_or_default().replace([',', '='], " ");
         text.line(
             &format!("condition{number}"),

@@ -31,7 +31,8 @@ pub(super) fn build(family: &mut Family<'_>, _: &Scrape<'_>) {
 }
 
 pub(super) fn node(family: &mut Family<'_>, Scrape { info, .. }: &Scrape<'_>) {
-    let (name, backend) = (&*info.status.name, &*info.status.disk_backend);
+    let name = &*info.status.name;
+    let backend = &*info.status.disk_backend;
     let mode = info::cluster_mode(info);
     family.sample(&[("node", name), ("cluster_mode", mode), ("disk_backend", backend)], 1);
 }
@@ -44,7 +45,8 @@ pub(super) fn thread_times(family: &mut Family<'_>, scrape: &Scrape<'_>) {
 
 pub(super) fn keyspaces(family: &mut Family<'_>, scrape: &Scrape<'_>) {
     for keyspace in scrape.info.keyspaces {
-        let (name, mode) = (&*keyspace.name, &*keyspace.mode.to_string());
+        let name = &*keyspace.name;
+        let mode = &*keyspace.mode.to_string();
         let eviction = keyspace.status.eviction;
         family.sample(&[("keyspace", name), ("replication", mode), ("eviction", eviction)], 1);
     }
@@ -145,7 +147,8 @@ fn for_each_series(scrape: &Scrape<'_>, mut visit: impl FnMut([(&str, &str); 3],
         let Some(keyspace) = key.keyspace.map_or(Some(""), |it| Some(&name_of(it)?.name)) else {
             return;
         };
-        let (protocol, class) = (key.front_end.name(), key.class.name());
+        let protocol = key.front_end.name();
+        let class = key.class.name();
         visit([("protocol", protocol), ("class", class), ("keyspace", keyspace)], series);
     });
 }

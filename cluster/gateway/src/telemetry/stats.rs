@@ -82,7 +82,8 @@ pub(crate) async fn of_all_nodes<S: Service>(shared: &Shared<S>) -> Vec<NodeStat
 }
 
 fn own_stats<S: Service>(shared: &Shared<S>) -> NodeStats {
-    let (status, keyspaces) = (shared.service.status(), shared.service.keyspaces());
+    let status = shared.service.status();
+    let keyspaces = shared.service.keyspaces();
     let sum = |field: fn(&KeyspaceStatus) -> u64| info::sum(&keyspaces, field);
     let totals = shared.requests.totals();
     NodeStats {

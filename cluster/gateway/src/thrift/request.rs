@@ -250,7 +250,8 @@ impl Decoder<'_> {
     }
 
     fn txn(&mut self) -> Result<Method> {
-        let (mut checks, mut operations) = (Vec::new(), None);
+        let mut checks = Vec::new();
+        let mut operations = None;
         let check = |it: &mut Self| {
             let mut fields = it.key_fields(&[CONDITION])?;
             Ok((fields.key()?, fields.condition.unwrap_or_default()))
@@ -338,7 +339,8 @@ impl Decoder<'_> {
 
     /// Reads a union whose members are numbered 1 to 3.
     fn union<T>(&mut self, name: &str, read: fn(&mut Self, i16) -> Result<T>) -> Result<T> {
-        let (mut member, mut count) = (None, 0);
+        let mut member = None;
+        let mut count = 0;
         self.fields(|it, id| match id {
             1..=3 => {
                 count += 1;

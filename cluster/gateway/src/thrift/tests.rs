@@ -58,7 +58,8 @@ fn unknown_fields_are_skipped() {
             ttl_ms: Some(3_000_000_000_000),
             condition: Condition::Version(1 << 63),
         };
-        let (keyspace, consistency) = ("cache".to_owned(), Some(Consistency::All));
+        let keyspace = "cache".to_owned();
+        let consistency = Some(Consistency::All);
         assert_eq!(
             decoded(&frame),
             Ok(Request { method: Method::Put(put), keyspace, consistency })
@@ -122,7 +123,8 @@ fn mutated_frames_get_a_well_formed_response() {
         frames.push(batch(protocol, 3));
     }
     assert!(frames.iter().all(|frame| decoded(frame).is_ok()));
-    let (mut accepted, mut refused) = (0, 0);
+    let mut accepted = 0;
+    let mut refused = 0;
     for seed in 1..=20_000_u64 {
         let mut state = seed;
         let mut below = |bound: usize| {

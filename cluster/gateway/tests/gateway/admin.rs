@@ -172,7 +172,8 @@ fn client_reply_suppresses_replies() {
 #[test]
 fn clients_are_listed_and_killed() {
     with_gateway(Limits::default(), async |server| {
-        let (mut first, mut second) = (server.connect().await, server.connect().await);
+        let mut first = server.connect().await;
+        let mut second = server.connect().await;
         first.check("CLIENT SETNAME first", "+OK|").await;
         second.check("CLIENT SETNAME second", "+OK|").await;
         let list = first.request_bulk("CLIENT LIST").await;

@@ -29,7 +29,8 @@ fn wait_counts_replicas_after_the_earlier_writes_of_its_pipeline() {
 #[test]
 fn wait_blocks_later_commands_until_its_count_is_reached_or_the_input_ends() {
     with_gateway(Limits::default(), async |server| {
-        let (mut client, mut other) = (server.connect().await, server.connect().await);
+        let mut client = server.connect().await;
+        let mut other = server.connect().await;
         let pipeline = ["SET slow:a 1", "WAIT 2 0", "SET b 1", "WAIT 3 0", "SET b 2"];
         client.send(&pipeline.map(encode).concat()).await;
         client.expect_reply("+OK|").await;

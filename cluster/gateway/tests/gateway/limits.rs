@@ -261,7 +261,8 @@ fn oversized_reply_becomes_an_error() {
 #[test]
 fn long_pipeline_yields_to_other_clients() {
     with_gateway(Limits::default(), async |server| {
-        let (mut busy, mut other) = (server.connect().await, server.connect().await);
+        let mut busy = server.connect().await;
+        let mut other = server.connect().await;
         other.check("SET state before", "+OK|").await;
         let commands = "COMMAND\n".repeat(1_000);
         let all = format!("CLIENT REPLY OFF\nSET state during\n{commands}SET state after\n");
@@ -279,7 +280,8 @@ fn long_pipeline_yields_to_other_clients() {
 fn total_size_of_watched_keys_is_bounded() {
     let limits = Limits { query_size_total_max: 512 * 1024, ..Limits::default() };
     with_gateway(limits, async |server| {
-        let (mut first, mut second) = (server.connect().await, server.connect().await);
+        let mut first = server.connect().await;
+        let mut second = server.connect().await;
         let watch = format!("WATCH {}", "k".repeat(4_096));
         for _ in 0..100 {
             first.check(&watch, "+OK|").await;

@@ -60,7 +60,8 @@ fn invalid_arguments_are_rejected() {
 #[test]
 fn the_consistency_level_belongs_to_the_connection_until_reset() {
     with_gateway(Limits::default(), async |server| {
-        let (mut client, mut other) = (server.connect().await, server.connect().await);
+        let mut client = server.connect().await;
+        let mut other = server.connect().await;
         for clear in [("CONSISTENCY default", "+OK|"), ("RESET", "+RESET|")] {
             client.check("CONSISTENCY ONE", "+OK|").await;
             assert_eq!(client.request_bulk("CONSISTENCY").await, "one");

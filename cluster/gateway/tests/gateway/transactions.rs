@@ -26,7 +26,8 @@ fn exec_returns_the_replies_of_all_queued_commands() {
 fn replica_reads_require_readonly_and_no_watched_keys() {
     with_gateway(Limits::default(), async |server| {
         let mut client = server.connect().await;
-        let (replica, leader) = ("$9|a replica|", "$10|the leader|");
+        let replica = "$9|a replica|";
+        let leader = "$10|the leader|";
         for (command, reply, served_by) in [
             ("PING", "+PONG|", leader),
             ("READONLY", "+OK|", replica),
@@ -129,7 +130,8 @@ fn rejected_command_aborts_the_transaction() {
 #[test]
 fn change_to_a_watched_key_aborts_the_transaction() {
     with_gateway(Limits::default(), async |server| {
-        let (mut client, mut other) = (server.connect().await, server.connect().await);
+        let mut client = server.connect().await;
+        let mut other = server.connect().await;
         for protocol in [2, 3] {
             client.send_command(&format!("HELLO {protocol}")).await;
             client.expect_reply(if protocol == 2 { "*14|" } else { "%7|" }).await;

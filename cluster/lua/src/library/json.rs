@@ -194,7 +194,8 @@ impl<'a> Decoder<'a> {
         if self.settings.decode_depth_max < depth {
             return Err(Error::runtime("Found too many nested data structures"));
         }
-        let (table, mut count) = (self.lua.create_table()?, 0);
+        let table = self.lua.create_table()?;
+        let mut count = 0;
         while !self.accept(end) {
             if 0 < count {
                 self.expect(b',', "comma")?;

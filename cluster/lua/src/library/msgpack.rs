@@ -23,7 +23,9 @@ pub(super) fn unpack(
     lua: &Lua,
     (input, count_max, offset): (LuaString, Option<usize>, Option<usize>),
 ) -> Result<(Table, usize, i64)> {
-    let (input, values, mut count) = (input.as_bytes(), lua.create_table()?, 0);
+    let input = input.as_bytes();
+    let values = lua.create_table()?;
+    let mut count = 0;
     let mut rest = input.get(offset.unwrap_or(0)..).ok_or_else(|| truncated(()))?;
     while !rest.is_empty() && Some(count) != count_max {
         count += 1;

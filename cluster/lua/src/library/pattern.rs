@@ -56,7 +56,9 @@ impl<'a> Pattern<'a> {
         }
         let is_anchored = text.starts_with(b"^");
         let mut rest = &text[usize::from(is_anchored)..];
-        let (mut items, mut captures, mut open) = (Vec::new(), Vec::new(), Vec::new());
+        let mut items = Vec::new();
+        let mut captures = Vec::new();
+        let mut open = Vec::new();
         while !rest.is_empty() {
             let (item, size) = match *rest {
                 [b'(', ..] if captures.len() == CAPTURE_COUNT_MAX => fail("too many captures")?,

@@ -16,7 +16,8 @@ pub(super) fn find(
     lua: &Lua,
     (text, pattern, from, is_plain): (LuaString, LuaString, Option<f64>, bool),
 ) -> Result<MultiValue> {
-    let (text, pattern) = (text.as_bytes(), pattern.as_bytes());
+    let text = text.as_bytes();
+    let pattern = pattern.as_bytes();
     let from = offset(from, text.len());
     if is_plain || !pattern.iter().any(|byte| SPECIAL_BYTES.contains(byte)) {
         return values(lua, &text, find_plain(&text, &pattern, from)?, &[]);
@@ -30,7 +31,8 @@ pub(super) fn search(
     lua: &Lua,
     (text, pattern, from): (LuaString, LuaString, Option<f64>),
 ) -> Result<MultiValue> {
-    let (text, pattern) = (text.as_bytes(), pattern.as_bytes());
+    let text = text.as_bytes();
+    let pattern = pattern.as_bytes();
     let mut pattern = Pattern::parse(&pattern)?;
     let found = pattern.search(&text, offset(from, text.len()))?;
     if pattern.captures.is_empty() {
@@ -44,11 +46,16 @@ pub(super) fn replace(
     lua: &Lua,
     (text, pattern, template, count_max): (LuaString, LuaString, LuaString, Option<f64>),
 ) -> Result<(LuaString, usize)> {
-    let (text, pattern, template) = (text.as_bytes(), pattern.as_bytes(), template.as_bytes());
+    let text = text.as_bytes();
+    let pattern = pattern.as_bytes();
+    let template = template.as_bytes();
     let mut pattern = Pattern::parse(&pattern)?;
     let count_max = count_max.map_or(usize::MAX, |count| count as usize);
     let count_max = if pattern.is_anchored { count_max.min(1) } else { count_max };
-    let (mut output, mut copied, mut from, mut count) = (Vec::new(), 0, 0, 0);
+    let mut output = Vec::new();
+    let mut copied = 0;
+    let mut from = 0;
+    let mut count = 0;
     while count < count_max
         && let Some(found) = pattern.search(&text, from)?
     {
@@ -79,7 +86,8 @@ pub(super) fn replace(
 
 /// `string.rep`.
 pub(super) fn repeat(lua: &Lua, (text, count): (LuaString, f64)) -> Result<LuaString> {
-    let (text, count) = (text.as_bytes(), count as usize);
+    let text = text.as_bytes();
+    let count = count as usize;
     check_size(text.len().saturating_mul(count))?;
     lua.create_string(text.repeat(count))
 }

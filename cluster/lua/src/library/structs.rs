@@ -29,7 +29,9 @@ struct Field {
 
 pub(super) fn pack(lua: &Lua, (format, values): (LuaString, Table)) -> Result<LuaString> {
     let format = format.as_bytes();
-    let (mut format, mut output, mut index) = (Format::new(&format), Vec::new(), 0);
+    let mut format = Format::new(&format);
+    let mut output = Vec::new();
+    let mut index = 0;
     while let Some(Field { letter, start, size }) = format.next_field(output.len())? {
         output.resize(start, 0);
         index += usize::from(letter != b'x');
@@ -60,9 +62,11 @@ pub(super) fn unpack(
     lua: &Lua,
     (format, input, position): (LuaString, LuaString, Option<usize>),
 ) -> Result<Variadic<Unpacked>> {
-    let (format, input, mut values) = (format.as_bytes(), input.as_bytes(), Variadic::new());
-    let (mut format, too_short) =
-        (Format::new(&format), || Error::runtime("data string too short"));
+    let format = format.as_bytes();
+    let input = input.as_bytes();
+    let mut values = Variadic::new();
+    let mut format = Format::new(&format);
+    let too_short = || Error::runtime("data string too short");
     let offset = position.unwrap_or(1).checked_sub(1).filter(|offset| *offset <= input.len());
     let mut offset = offset.ok_or_else(|| Error::runtime("offset out of range"))?;
     while let Some(Field { letter, start, size }) = format.next_field(offset)? {
@@ -89,7 +93,8 @@ pub(super) fn unpack(
 
 pub(super) fn size(_: &Lua, format: LuaString) -> Result<usize> {
     let format = format.as_bytes();
-    let (mut format, mut offset) = (Format::new(&format), 0);
+    let mut format = Format::new(&format);
+    let mut offset = 0;
     while let Some(Field { start, size, .. }) = format.next_field(offset)? {
         if size == 0 {
             return Err(Error::runtime("options 's' and 'c0' have no fixed size"));

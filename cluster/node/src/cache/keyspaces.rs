@@ -98,7 +98,8 @@ impl MemoryKeyspaces {
 
     fn apply(&self, map: &PlacementMap) {
         self.built_in.apply_settings();
-        let (catalog, mut stores) = (map.catalog(), self.stores.borrow_mut());
+        let catalog = map.catalog();
+        let mut stores = self.stores.borrow_mut();
         let is_flushed = self.flush_count.replace(catalog.flush_count()) < catalog.flush_count();
         for (_, cache) in stores.extract_if(.., |id, _| catalog.get(*id).is_none()) {
             cache.store_mut().flush_slots(0..SLOT_COUNT);

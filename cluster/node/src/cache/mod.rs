@@ -316,7 +316,8 @@ impl LocalCache {
     /// writes to the keyspace. A changed key never gets an earlier token again.
     fn watch_token(&self, key: &[u8]) -> u64 {
         let now_ms = self.context.wall_ms();
-        let (store, slot) = (self.store(), slots::slot(key));
+        let store = self.store();
+        let slot = slots::slot(key);
         match store.peek(slot, key) {
             Some(found) if is_expired(found.expires_at_ms, now_ms) => ABSENT | found.version,
             Some(found) => {

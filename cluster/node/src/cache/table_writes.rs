@@ -154,7 +154,8 @@ fn difference<'n>(old: &[u8], new: &'n [u8]) -> (Range<u32>, &'n [u8]) {
     }
     let blocks = old.as_chunks::<BLOCK_SIZE>().0.iter().zip(new.as_chunks().0);
     let start = BLOCK_SIZE * blocks.take_while(|(old, new)| old == new).count();
-    let (old, new) = (&old[start..], &new[start..]);
+    let old = &old[start..];
+    let new = &new[start..];
     let blocks = old.as_rchunks::<BLOCK_SIZE>().1.iter().rev().zip(new.as_rchunks().1.iter().rev());
     let kept = BLOCK_SIZE * blocks.take_while(|(old, new)| old == new).count();
     (start as u32..(start + old.len() - kept) as u32, &new[..new.len() - kept])

@@ -145,7 +145,8 @@ impl LocalCache {
         changes: &[Change],
         listener: &mut TableListener<'_>,
     ) {
-        let (store, tables) = (&mut *self.store_mut(), TableWrites::of(&writes));
+        let store = &mut *self.store_mut();
+        let tables = TableWrites::of(&writes);
         for write in tables.apply(store, &writes, listener) {
             self.apply_write(store, slots::slot(&write.key), write);
         }

@@ -137,7 +137,8 @@ impl LocalCache {
     }
 
     fn out_of_memory(&self, store: &Store, size: usize) -> Reply {
-        let (name, memory_bytes_max) = (self.name(), store.memory_bytes_max());
+        let name = self.name();
+        let memory_bytes_max = store.memory_bytes_max();
         let is_configured = matches!(self.origin, Origin::Configuration { .. })
             && self.context.settings().altered(self.number) == Default::default();
         let (mut budget, eviction) = match is_configured {

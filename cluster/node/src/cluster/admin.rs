@@ -179,7 +179,8 @@ impl Admin {
         }
         let is_done = |leader| wanted.map_or(leader != before.leader, |wanted| leader == wanted);
         let deadline_us = runtime::clock::monotonic_us() + COMMAND_TIMEOUT.as_micros() as u64;
-        let (mut leader, mut polls) = (before.leader, 0);
+        let mut leader = before.leader;
+        let mut polls = 0;
         while !is_done(leader) {
             if deadline_us <= runtime::clock::monotonic_us() {
                 let name = self.placement.name_of(leader);
@@ -400,7 +401,8 @@ impl Admin {
         let moves: Vec<_> = moves.map(|((shard, _), planned)| (shard, planned.leader)).collect();
         for batch in moves.chunks(CONCURRENCY_MAX) {
             let begin = |&(shard, to): &(u16, ReplicaId)| {
-                let (this, to) = (Rc::clone(self), self.placement.name_of(to));
+                let this = Rc::clone(self);
+                let to = self.placement.name_of(to);
                 let number = shards.groups().start + u32::from(shard);
                 runtime::spawn(async move { this.transfer_group(number, Some(&to)).await })
             };

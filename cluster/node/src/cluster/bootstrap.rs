@@ -288,7 +288,8 @@ async fn join(
 }
 
 fn check_shard_count(config: &NodeConfig, map: &PlacementMap) -> Result<(), NodeError> {
-    let (actual, configured) = (map.shards().len(), config.cluster.shard_count);
+    let actual = map.shards().len();
+    let configured = config.cluster.shard_count;
     if actual != configured as usize {
         let problem = format!(
             "the cluster has {actual} shards, but `cluster.shards` is {configured}: the \
@@ -449,7 +450,8 @@ impl OtherMember {
 
     /// Returns a finding if the member did not answer the latest request.
     fn finding(&self) -> Option<Finding> {
-        let (name, peer) = (&self.label(), &self.member.peer);
+        let name = &self.label();
+        let peer = &self.member.peer;
         let message = format!(
             "waiting for `{name}`, which does not answer at {peer}: a node with an empty data \
              directory needs an answer from every member; start it, or check its log messages"

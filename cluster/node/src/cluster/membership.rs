@@ -106,7 +106,8 @@ impl Membership {
         let is_new = self.joining.record(now_us, &join.name, ReplicaId(join.node));
         if join.node != 0 {
             if is_new {
-                let (name, replica) = (&join.name, join.node);
+                let name = &join.name;
+                let replica = join.node;
                 tracing::info!(name, replica, "a node with an empty data directory asks to join");
             }
             if let Some(command) = admission_command(&self.placement.map(), join) {
@@ -131,8 +132,8 @@ impl Membership {
 
     /// Returns the names of the nodes that ask to join and are neither members nor pending members.
     pub(crate) fn join_requests(&self) -> Vec<String> {
-        let (map, joining) =
-            (self.placement.map(), self.joining.current(runtime::clock::monotonic_us()));
+        let map = self.placement.map();
+        let joining = self.joining.current(runtime::clock::monotonic_us());
         joining
             .into_iter()
             .map(|(name, _)| name)
@@ -143,7 +144,8 @@ impl Membership {
     /// Finds the nodes that ask to join and are not admitted, and the pending members that do not
     /// ask.
     pub(crate) fn findings(&self, now_us: u64) -> Vec<Finding> {
-        let (map, joining) = (self.placement.map(), self.joining.current(now_us));
+        let map = self.placement.map();
+        let joining = self.joining.current(now_us);
         let blocked = joining.iter().filter_map(|(name, replica)| {
             let message = format!("`{name}` cannot join: {}", join_obstacle(&map, name, *replica)?);
             Some(Finding::new(ConditionKind::JoinBlocked, message).about(name))
@@ -254,7 +256,8 @@ fn join_obstacle(map: &PlacementMap, name: &str, replica: ReplicaId) -> Option<S
 /// If a node has the only replica of some shards, names their keyspaces and the ways to continue. The
 /// node is not admitted by itself, because its disk may only be unmounted.
 fn describe_lost_copies(map: &PlacementMap, name: &str) -> Option<String> {
-    let (only, count) = ([map.node_named(name)?.replica], map.only_copies(name));
+    let only = [map.node_named(name)?.replica];
+    let count = map.only_copies(name);
     if count == 0 {
         return None;
     }
@@ -286,13 +289,15 @@ fn describe_lost_copies(map: &PlacementMap, name: &str) -> Option<String> {
 /// Returns the map command that admits a joining node, or `None` if it is already a member or may
 /// not join.
 fn admission_command(map: &PlacementMap, join: &Join) -> Option<MapCommand> {
-    let (name, replica) = (join.name.clone(), ReplicaId(join.node));
+    let name = join.name.clone();
+    let replica = ReplicaId(join.node);
     let peer_address = join.peer_address.parse().ok()?;
     let client_address = join.client_address.parse().ok()?;
     match map.node_named(&name) {
         Some(node) if node.replica == replica || map.only_copies(&name) != 0 => None,
         Some(node) => {
-            let (old, new) = (node.replica, replica);
+            let old = node.replica;
+            let new = replica;
             Some(MapCommand::ReplaceNode { name, old, new, peer_address, client_address })
         }
         None if map.expects(&name) => {
@@ -314,6 +319,7 @@ fn address_command(
     let peer_address = advertised.peer.get().unwrap_or(node.peer_address);
     let client_address = advertised.client.get().unwrap_or(node.client_address);
     let has_moved = (node.peer_address, node.client_address) != (peer_address, client_address);
-    let (at_epoch, node) = (map.epoch(), replica);
+    let at_epoch = map.epoch();
+    let node = replica;
     has_moved.then_some(MapCommand::SetAddresses { at_epoch, node, peer_address, client_address })
 }

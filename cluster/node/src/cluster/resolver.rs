@@ -71,7 +71,8 @@ impl Resolver {
                 .iter()
                 .filter(|(_, it)| it.time_ms + timeout_ms + grace_ms(it.total_bytes) <= now_ms)
             {
-                let (primary, query) = (intent.primary, Action::Resolve(intent.read_index));
+                let primary = intent.primary;
+                let query = Action::Resolve(intent.read_index);
                 self.start((number, Some(id)), async move |this| {
                     this.resolve(number, id, primary, query).await
                 });

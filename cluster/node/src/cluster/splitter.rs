@@ -82,15 +82,17 @@ impl Splitter {
             if let Some((shard, KeyRange { start, source: Some(source), .. })) =
                 entry.filling_range()
             {
-                let (source, new, start) =
-                    (id(*source), id(shard), Boundary::Before(start.clone()));
+                let source = id(*source);
+                let new = id(shard);
+                let start = Boundary::Before(start.clone());
                 if self.leads(source) {
                     self.start(new, STEP_PAUSE, async move |this| {
                         this.fill(source, new, start).await
                     });
                 }
             } else if entry.split_size != 0 && entry.shards.len() < RANGE_COUNT_MAX {
-                let (size_max, count) = (entry.split_size, entry.shards.len());
+                let size_max = entry.split_size;
+                let count = entry.shards.len();
                 for range in entry.ranges().map(|(shard, _)| id(shard)).filter(|it| self.leads(*it))
                 {
                     if size_max < self.storage.store_of(group_of(range)).ordered_data_bytes() {
@@ -146,10 +148,13 @@ impl Splitter {
     /// Returns the possible split key that is closest to the median.
     async fn find_split_key(&self, range: ShardId) -> Option<Bytes> {
         let middle = self.storage.store_of(group_of(range)).len() / 2;
-        let (mut previous, mut best, mut count) = (Vec::new(), Vec::new(), 0_usize);
+        let mut previous = Vec::new();
+        let mut best = Vec::new();
+        let mut count = 0_usize;
         let mut best_distance = usize::MAX;
         loop {
-            let (resume, before) = (previous.clone(), count);
+            let resume = previous.clone();
+            let before = count;
             let start = if count == 0 { Bound::Unbounded } else { Bound::Excluded(&resume[..]) };
             let visit = |_, key: &[u8]| {
                 if best_distance < count.abs_diff(middle) || count == before + KEYS_PER_YIELD {

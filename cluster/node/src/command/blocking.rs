@@ -91,7 +91,8 @@ impl BlockingPop {
     /// Returns `None` for a command that does not block, or that fails whatever its keys hold.
     #[doc(hidden)]
     pub fn new(command: &Invocation<'_>) -> Option<BlockingPop> {
-        let (Invocation { row, arguments, .. }, spec) = (*command, command.row.spec());
+        let Invocation { row, arguments, .. } = *command;
+        let spec = command.row.spec();
         if !spec.has(FLAG_BLOCKING) {
             return None;
         }
@@ -117,7 +118,8 @@ impl BlockingPop {
         } else {
             arguments.count() - 1
         })?;
-        let (owned, is_move) = (command.into_owned(), spec.has(FLAG_DENYOOM));
+        let owned = command.into_owned();
+        let is_move = spec.has(FLAG_DENYOOM);
         let keys = if is_move { targets[..1].to_vec() } else { targets.clone() };
         // `BLMPOP timeout numkeys key… end COUNT count`
         let count = arguments.get(keys.len() + 5).filter(|_| !is_move).and_then(parse_integer);
@@ -190,7 +192,8 @@ impl BlockingPop {
     }
 
     fn for_keys(&self, keys: &[Bytes]) -> OwnedInvocation {
-        let (all, count) = (self.command.arguments(), self.keys.len());
+        let all = self.command.arguments();
+        let count = self.keys.len();
         let arguments = match self.row.spec().key_count_index {
             Some(_) => {
                 [&all[..2], &[keys.len().to_string().into()], keys, &all[3 + count..]].concat()

@@ -100,8 +100,8 @@ pub(crate) fn restore_from(
     transfer_key: &[u8],
     stage: &[u8],
 ) -> OwnedInvocation {
-    let (before, after) =
-        (restore.arguments.iter().skip(1).take(2), restore.arguments.iter().skip(4));
+    let before = restore.arguments.iter().skip(1).take(2);
+    let after = restore.arguments.iter().skip(4);
     let inputs = [transfer_key].into_iter().chain(before).chain([stage]).chain(after);
     query(&RESTORE_FROM, &Vec::from_iter(inputs))
 }
@@ -163,8 +163,8 @@ impl Statement {
     pub(crate) fn decode_all(
         all: impl Iterator<Item = Vec<Bytes>>,
     ) -> Result<Vec<Statement>, RequestError> {
-        let (mut statements, mut texts) =
-            (all.map(Statement::decode).collect::<Result<Vec<_>, _>>()?, BTreeMap::new());
+        let mut statements = all.map(Statement::decode).collect::<Result<Vec<_>, _>>()?;
+        let mut texts = BTreeMap::new();
         for statement in &mut statements {
             if let Statement::Script(script) = statement {
                 let Source { digest, text, .. } = &mut script.source;
@@ -218,7 +218,8 @@ impl Statement {
 }
 
 fn encode_script(script: &Script) -> Vec<Bytes> {
-    let (source, keys) = (&script.source, script.routing_keys());
+    let source = &script.source;
+    let keys = script.routing_keys();
     let header = Header {
         digest: source.digest.clone(),
         is_read_only: source.is_read_only,
@@ -252,10 +253,10 @@ fn decode_script(arguments: &[Bytes]) -> Option<Script> {
     } = Header::decode(header.clone()).ok()?;
     let count = u32::from_le_bytes(count[..].try_into().ok()?);
     let (keys, values) = inputs.split_at_checked(count as usize)?;
-    let (source, values) =
-        (Source::from_parts(text.clone(), digest, is_read_only), values.to_vec());
-    let (routing_key, keys) =
-        (keys.first().cloned(), if has_keys { keys.to_vec() } else { vec![] });
+    let source = Source::from_parts(text.clone(), digest, is_read_only);
+    let values = values.to_vec();
+    let routing_key = keys.first().cloned();
+    let keys = if has_keys { keys.to_vec() } else { vec![] };
     Some(Script {
         source,
         keys,

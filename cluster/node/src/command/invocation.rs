@@ -62,7 +62,8 @@ impl<'a> Invocation<'a> {
         row: &'static DataCommand,
         arguments: List<'a>,
     ) -> Result<Invocation<'a>, CommandError> {
-        let (spec, count) = (row.spec(), arguments.count());
+        let spec = row.spec();
+        let count = arguments.count();
         if !spec.takes(count) || spec.keys.step == 2 && count.is_multiple_of(2) {
             return Err(CommandError::ArgumentCount { name: spec.name.into() });
         }
@@ -197,7 +198,8 @@ impl<'a> Invocation<'a> {
 
     #[inline(never)]
     fn find_keys(&self) -> impl Iterator<Item = &'a [u8]> + use<'a> {
-        let (spec, arguments) = (self.row.spec(), self.arguments);
+        let spec = self.row.spec();
+        let arguments = self.arguments;
         let mut keys = spec.keys_of(arguments);
         // If the keys cannot be found, another argument routes the command, which then fails.
         let first = keys.next().or_else(|| {
@@ -210,7 +212,8 @@ impl<'a> Invocation<'a> {
     /// Returns each key with the permissions that the command needs on it.
     #[inline]
     pub fn key_permissions(&self) -> impl Iterator<Item = (&'a [u8], KeyPermissions)> + use<'a> {
-        let (all, reveals) = (self.row.spec().permissions, self.has(RETURNS_STRINGS | COMPARES));
+        let all = self.row.spec().permissions;
+        let reveals = self.has(RETURNS_STRINGS | COMPARES);
         self.keys().enumerate().map(move |(index, key)| {
             let mut needed = all[index.min(all.len() - 1)];
             needed.read |= reveals;

@@ -12,8 +12,8 @@ const MESSAGE_SIZE_MAX: usize = 4 * 1024 * 1024;
 
 /// Returns `None` for any other command, and otherwise the publication or the text of an error reply.
 pub fn parse(arguments: &Arguments<'_>) -> Option<Result<Publication, String>> {
-    let (first, all) =
-        (arguments.get(0)?, [("publish", Kind::Channel), ("spublish", Kind::Sharded)]);
+    let first = arguments.get(0)?;
+    let all = [("publish", Kind::Channel), ("spublish", Kind::Sharded)];
     let (name, kind) = all.into_iter().find(|it| first.eq_ignore_ascii_case(it.0.as_bytes()))?;
     let [Some(channel), Some(message), None] = [1, 2, 3].map(|index| arguments.get(index)) else {
         return Some(Err(CommandError::ArgumentCount { name: name.into() }.to_string()));

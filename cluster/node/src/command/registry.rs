@@ -219,8 +219,8 @@ mod tests {
 
     #[test]
     fn rows_agree_with_the_released_command_table() {
-        let (released, shape) =
-            (Specs::default(), |it: &Spec| (it.arity, it.flags, it.keys, it.group, it.since));
+        let released = Specs::default();
+        let shape = |it: &Spec| (it.arity, it.flags, it.keys, it.group, it.since);
         let pairs = Vec::from_iter(
             rows().filter_map(|row| Some((row.spec, released.get(row.spec.name.as_bytes())?))),
         );

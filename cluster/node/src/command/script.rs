@@ -110,7 +110,9 @@ impl Script {
         values: &[Bytes],
         rights: impl Into<Arc<Rights>>,
     ) -> Script {
-        let (source, keys, values) = (source.clone(), keys.to_vec(), values.to_vec());
+        let source = source.clone();
+        let keys = keys.to_vec();
+        let values = values.to_vec();
         let seed = runtime::random_u64() as u32;
         Script {
             source,

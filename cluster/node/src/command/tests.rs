@@ -24,7 +24,8 @@ struct Keyspace {
 impl View for Keyspace {
     fn get(&self, key: &[u8]) -> Seen<'_> {
         let Some((value, expires_at_ms)) = self.keys.get(key) else { return Seen::Absent };
-        let (version, expires_at_ms) = (1, *expires_at_ms);
+        let version = 1;
+        let expires_at_ms = *expires_at_ms;
         if self.on_disk && !self.fetched.borrow().iter().any(|fetched| fetched == key) {
             return Seen::PresentElsewhere { version, expires_at_ms, size: value.len() as u32 };
         }

@@ -84,7 +84,8 @@ impl Transaction {
     /// Evaluates the statements. The caller has checked the watches. The reply is an array, or an
     /// error if nothing may be written.
     pub(crate) fn evaluate(&self, environment: &Environment<'_>) -> (Reply, Effects) {
-        let (mut buffer, destination) = (Buffer::new(environment), environment.destination);
+        let mut buffer = Buffer::new(environment);
+        let destination = environment.destination;
         let start = || {
             Budget::start_with(
                 environment.view.chunking().allows_long_work().then_some(long_work::allows_long),
@@ -200,7 +201,8 @@ fn lacks_values() -> Reply {
 }
 
 fn execute(owned: &OwnedInvocation, buffer: &mut Buffer<'_>) -> Result<Reply, Reply> {
-    let (command, write_count) = (owned.borrowed(), buffer.usage.write_count);
+    let command = owned.borrowed();
+    let write_count = buffer.usage.write_count;
     if let Some(request) = command.over_all_keys() {
         return all_keys::evaluate(request, buffer);
     } else if command.has(PROCESSES_STRINGS) {

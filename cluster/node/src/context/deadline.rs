@@ -152,7 +152,8 @@ impl Timeouts {
 
     /// Returns whether the node was stalled so recently that its links may not have recovered.
     pub(crate) fn has_stalled_lately(&self) -> bool {
-        let (now_us, last) = (monotonic_us(), self.last_stall.get());
+        let now_us = monotonic_us();
+        let last = self.last_stall.get();
         let is_long = LONG_STALL_US <= last.end_us - last.start_us;
         LONG_STALL_US <= now_us.saturating_sub(self.stall_start_us())
             || is_long && now_us < last.end_us + self.request_timeout_us

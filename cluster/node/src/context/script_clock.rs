@@ -19,7 +19,8 @@ pub(crate) struct ScriptClock {
 impl ScriptClock {
     /// Returns a new time in Unix microseconds, for a script that is evaluated at `now_ms`.
     pub(crate) fn next_us(&self, now_ms: u64) -> u64 {
-        let (now_us, wall_us) = (now_ms.saturating_mul(1000), wall_us());
+        let now_us = now_ms.saturating_mul(1000);
+        let wall_us = wall_us();
         let now_us = if is_near(wall_us, now_us) { now_us.max(wall_us) } else { now_us };
         let next_us = self.latest_us.get().saturating_add(1);
         let is_valid = is_near(next_us, now_us.max(wall_us));
@@ -45,8 +46,10 @@ mod tests {
 
     #[test]
     fn times_follow_a_clock_that_is_slightly_ahead_but_none_that_is_far_ahead() {
-        let (clock, start_us) = (ScriptClock::default(), wall_us());
-        let (now_ms, hour_us) = (start_us / 1000, 3_600_000_000);
+        let clock = ScriptClock::default();
+        let start_us = wall_us();
+        let now_ms = start_us / 1000;
+        let hour_us = 3_600_000_000;
         [LEAD_US_MAX / 2, hour_us].iter().for_each(|lead_us| clock.observe(start_us + lead_us));
         let times = [start_us + LEAD_US_MAX / 2, clock.next_us(now_ms), clock.next_us(now_ms)];
         assert!(times.is_sorted_by(|one, other| one < other), "{times:?}");

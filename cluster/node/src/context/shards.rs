@@ -132,7 +132,8 @@ mod tests {
     fn every_slot_belongs_to_exactly_one_group() {
         for (id, count) in [(0, 1), (0, 3), (0, 64), (0, 1000), (0, 4096), (1, 7), (u16::MAX, 256)]
         {
-            let (shards, mut next) = (Shards::by_hash(KeyspaceId(id), count), 0);
+            let shards = Shards::by_hash(KeyspaceId(id), count);
+            let mut next = 0;
             for (shard, group) in (0..).zip(shards.groups()) {
                 assert_eq!(shard_of(group), Some(ShardId { keyspace: KeyspaceId(id), shard }));
                 let slots = shards.slots_of(group);

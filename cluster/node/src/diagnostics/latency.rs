@@ -51,7 +51,8 @@ impl LatencyHistogram {
     /// Returns `None` if the histogram is empty.
     pub fn quantile_us(&self, per_mille: u64) -> Option<u64> {
         let rank = (self.count() * per_mille).div_ceil(1000).max(1);
-        let (mut lower_us, mut below) = (0, 0);
+        let mut lower_us = 0;
+        let mut below = 0;
         for (upper_us, count) in self.cumulative_counts() {
             if rank <= count {
                 let within_us = ((upper_us - lower_us) * (rank - below)).div_ceil(count - below);

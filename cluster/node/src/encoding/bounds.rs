@@ -29,7 +29,8 @@ impl Bounds {
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {
-        let (Bounds { held, writable }, mut target) = (self, Vec::new());
+        let Bounds { held, writable } = self;
+        let mut target = Vec::new();
         for boundary in [&held.start, &writable.start, &writable.end, &held.end] {
             put_bytes(&mut target, &encode_boundary(boundary));
         }
@@ -39,7 +40,9 @@ impl Bounds {
     pub(crate) fn decode(bytes: &[u8]) -> Option<Bounds> {
         let mut reader = Reader::new(bytes);
         let mut next = || decode_boundary(reader.sized()?);
-        let (start, writable, end) = (next()?, next()?..next()?, next()?);
+        let start = next()?;
+        let writable = next()?..next()?;
+        let end = next()?;
         Some(Bounds { held: start..end, writable })
     }
 }

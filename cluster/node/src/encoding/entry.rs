@@ -301,7 +301,8 @@ pub(crate) fn context(bytes: &[u8]) -> Option<Context<'_>> {
             Some(Context::Write(write))
         }
         kind @ (KIND_OPEN_SESSION | KIND_OPEN_SESSION_KEEPING) => {
-            let (time_ms, nonce) = (reader.u64()?, reader.u64()?);
+            let time_ms = reader.u64()?;
+            let nonce = reader.u64()?;
             let kept_count = if kind == KIND_OPEN_SESSION { None } else { Some(reader.u32()?) };
             Some(Context::OpenSession { time_ms, nonce, kept_count })
         }

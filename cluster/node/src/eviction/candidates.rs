@@ -105,7 +105,9 @@ impl<'a> Candidates<'a> {
 
     /// Returns the next keys whose eviction would end the shortage, or as many as one round takes.
     pub(super) async fn take(&mut self, mut shortage: Shortage) -> Vec<Candidate> {
-        let (mut taken, mut key_bytes, mut read_bytes) = (Vec::new(), 0, 0);
+        let mut taken = Vec::new();
+        let mut key_bytes = 0;
+        let mut read_bytes = 0;
         let first_count = self.read_count;
         let mut too_new_count = 0;
         while !shortage.is_empty()
@@ -209,12 +211,14 @@ impl<'a> Candidates<'a> {
 
     /// Returns the first segment of the queue that has live data of a keyspace with a shortage.
     fn next_segment(&mut self, shortage: &Shortage) -> Option<Cursor> {
-        let (engine, stores) = (self.storage.engine(), self.storage.stores());
+        let engine = self.storage.engine();
+        let stores = self.storage.stores();
         self.positions.retain(|segment, _| engine.has_segment(*segment));
         self.barren.retain(|segment| engine.has_segment(*segment));
         let mut segments = BTreeSet::new();
         for id in stores.ids() {
-            let (store, policy) = (stores.get(id), self.caches.get(&id.keyspace));
+            let store = stores.get(id);
+            let policy = self.caches.get(&id.keyspace);
             let has_candidates =
                 policy.is_some_and(|it| !it.spares_keys() || store.volatile_len() != 0);
             if has_candidates && shortage.concerns(id.keyspace) {

@@ -109,7 +109,9 @@ impl Requests {
         let ages_ms = Vec::from_iter(times_ms.map(|at_ms| now_ms.saturating_sub(at_ms)));
         let age_ms = ages_ms.iter().sum::<u64>().checked_div(ages_ms.len() as u64);
         let empty = EvictionRequest { age_ms, ..request.clone() };
-        let (mut parts, mut last, mut last_bytes) = (Vec::new(), empty.clone(), 0);
+        let mut parts = Vec::new();
+        let mut last = empty.clone();
+        let mut last_bytes = 0;
         for Candidate { key, version, .. } in keys {
             if REQUEST_BYTES_MAX < last_bytes + key.len() + KEY_OVERHEAD {
                 parts.push(std::mem::replace(&mut last, empty.clone()));
@@ -165,7 +167,8 @@ impl Requests {
         if let Some(prefix) = candidate.chunk_prefix.clone()
             && store.peek_unspilled(slots::slot(&candidate.key), &candidate.key).is_none()
         {
-            let (group, freed) = (candidate.group, candidate.freed);
+            let group = candidate.group;
+            let freed = candidate.freed;
             let until_us = monotonic_us() + FREED_US_MAX;
             self.orphans.borrow_mut().push(Orphans { group, prefix, freed, until_us });
         }
@@ -173,7 +176,8 @@ impl Requests {
 
     /// Returns what each keyspace is about to lose.
     pub(super) fn freed(&self) -> BTreeMap<KeyspaceId, Freed> {
-        let (mut orphans, pending) = (self.orphans.borrow_mut(), self.pending.borrow());
+        let mut orphans = self.orphans.borrow_mut();
+        let pending = self.pending.borrow();
         orphans.retain(|orphans| monotonic_us() < orphans.until_us && self.has_chunks(orphans));
         let all = orphans.iter().map(|orphans| (&orphans.group, &orphans.freed));
         let mut by_keyspace = BTreeMap::<KeyspaceId, Freed>::new();
@@ -208,7 +212,8 @@ impl Requests {
                 _ => return runtime::sleep(REJECTED_PAUSE).await,
             }
         }
-        let (until_us, mut pause) = (monotonic_us() + FREED_US_MAX, POLL_PAUSE_MIN);
+        let until_us = monotonic_us() + FREED_US_MAX;
+        let mut pause = POLL_PAUSE_MIN;
         while self.context.has_group(group)
             && self.groups.get(group).machine().applied.0 < last_index
             && monotonic_us() < until_us

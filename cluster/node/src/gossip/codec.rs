@@ -105,7 +105,8 @@ impl HeaderProto {
             Message::ForwardedAck { origin, probe_number } => (6, probe_number, Some(origin)),
             _ => return None,
         };
-        let (incarnation, probe_number) = (header.src_incarnation.into(), probe_number.into());
+        let incarnation = header.src_incarnation.into();
+        let probe_number = probe_number.into();
         Some(HeaderProto {
             from: header.src,
             incarnation,

@@ -124,7 +124,8 @@ impl Detector {
         let is_credible =
             self.state_of(from) != Some(State::Down) || 2 * dead.count() < table.len();
         for member in table.iter().filter_map(Entry::parse) {
-            let (own, id) = (*self.swim.identity(), *member.id());
+            let own = *self.swim.identity();
+            let id = *member.id();
             if id == own
                 || self.members.contains(&id.addr())
                     && (is_credible || member.state() == State::Alive)
@@ -151,7 +152,8 @@ impl Detector {
         let is_due = count <= SMALL_TABLE_COUNT_MAX
             || self.now < START_PERIOD
             || self.random.random_range(0..count) < SMALL_TABLE_COUNT_MAX;
-        let (chosen, states) = (is_due.then_some(chosen), self.states());
+        let chosen = is_due.then_some(chosen);
+        let states = self.states();
         let recipients = self
             .members
             .iter()

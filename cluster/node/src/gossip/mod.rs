@@ -52,7 +52,8 @@ impl Gossip {
 
     /// Call it once in each `TICK`, or less often to lengthen all its timeouts.
     pub(crate) fn tick(&self, map: &PlacementMap) {
-        let (own, mut detector) = (self.peers.replica(), self.detector.borrow_mut());
+        let own = self.peers.replica();
+        let mut detector = self.detector.borrow_mut();
         let others = map.nodes().iter().filter(|node| node.replica != own);
         if VERSION_GOSSIP <= map.catalog().version() {
             let detector =

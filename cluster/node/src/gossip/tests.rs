@@ -65,7 +65,8 @@ fn one_broken_link_raises_no_suspicion() {
 #[test]
 fn a_partition_heals_even_if_one_link_stays_broken() {
     for seed in 0..30 {
-        let (mut network, first) = (Network::new(6, seed), 1 + seed % 3);
+        let mut network = Network::new(6, seed);
+        let first = 1 + seed % 3;
         network.run(10 + 3 * seed as usize, |from, to| (from < first) != (to < first));
         network.run(40, |from, to| from.abs_diff(to) == 5);
         assert!(network.is_all_alive(), "seed {seed}");

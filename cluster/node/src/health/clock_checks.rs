@@ -47,7 +47,8 @@ impl ClockChecks {
     /// Logs when the shards' time gets ahead of the wall clock, and when it no longer is. This is
     /// not a condition, because it can last for months and an operator has nothing to do.
     fn log_time_ahead(&self) {
-        let (ahead_ms, was_ahead) = (self.groups.time_ahead_ms(), self.is_time_ahead.get());
+        let ahead_ms = self.groups.time_ahead_ms();
+        let was_ahead = self.is_time_ahead.get();
         if !was_ahead && LEAD_MS_MAX < ahead_ms {
             self.is_time_ahead.set(true);
             tracing::warn!(
@@ -64,8 +65,8 @@ impl ClockChecks {
 
 /// Returns a finding if the wall clock of `peer`, which is `offset_ms` ahead, differs too much.
 fn skew(me: &str, peer: &str, offset_ms: i64) -> Option<Finding> {
-    let (size_ms, side) =
-        (offset_ms.unsigned_abs(), if offset_ms < 0 { "behind" } else { "ahead of" });
+    let size_ms = offset_ms.unsigned_abs();
+    let side = if offset_ms < 0 { "behind" } else { "ahead of" };
     (SKEW_MS_MAX < size_ms).then(|| {
         let message = format!(
             "the wall clock of `{peer}` is {size_ms} ms {side} that of `{me}`: synchronize the \

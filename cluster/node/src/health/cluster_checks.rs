@@ -182,7 +182,8 @@ impl ClusterChecks {
 
     /// Finds the groups that have no leader.
     fn check_leaders(&self) -> Option<Finding> {
-        let (mut leaderless, mut down) = (Vec::new(), BTreeSet::new());
+        let mut leaderless = Vec::new();
+        let mut down = BTreeSet::new();
         for number in self.context.groups() {
             if self.is_leaderless(number) {
                 leaderless.push(number);

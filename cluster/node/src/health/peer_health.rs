@@ -54,7 +54,8 @@ pub(crate) struct PeerHealth {
 
 impl PeerHealth {
     pub(crate) fn new(groups: &Rc<Groups>) -> Rc<PeerHealth> {
-        let (groups, received) = (Rc::clone(groups), RecentEvents::new(REPORT_AGE_US_MAX));
+        let groups = Rc::clone(groups);
+        let received = RecentEvents::new(REPORT_AGE_US_MAX);
         let own_offer = OwnOffer::default();
         Rc::new(PeerHealth { groups, commits: RefCell::default(), received, own_offer })
     }
@@ -95,7 +96,8 @@ impl PeerHealth {
         conditions: &[Condition],
         client_host: Option<String>,
     ) -> Report {
-        let (previous, mut lagging) = (self.commits.take(), BTreeSet::new());
+        let previous = self.commits.take();
+        let mut lagging = BTreeSet::new();
         for group in self.groups.iter().filter(|group| group.is_leader()) {
             let status = group.core().status();
             let commit = previous.get(&group.number()).unwrap_or(&status.commit);

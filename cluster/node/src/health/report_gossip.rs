@@ -63,8 +63,9 @@ impl ReportGossip {
     }
 
     pub(crate) fn tick(&self) {
-        let (map, now_us, mut table) =
-            (self.placement.map(), monotonic_us(), self.table.borrow_mut());
+        let map = self.placement.map();
+        let now_us = monotonic_us();
+        let mut table = self.table.borrow_mut();
         if !map.is_sparse() {
             *table = None;
             return;
@@ -99,8 +100,8 @@ impl ReportGossip {
         if let Some(table) = &mut *self.table.borrow_mut()
             && let Ok(packet) = Packet::decode(packet)
         {
-            let ((answer, changed), map) =
-                (table.receive(packet, monotonic_us()), self.placement.map());
+            let (answer, changed) = table.receive(packet, monotonic_us());
+            let map = self.placement.map();
             answer.inspect(|answer| self.send(from, answer));
             changed
                 .into_iter()
@@ -110,7 +111,8 @@ impl ReportGossip {
     }
 
     fn publish(&self, table: &mut ReportTable, now_us: u64) -> Option<Packet> {
-        let (leaders, settings) = (self.leaders.take_unsent(), self.settings.take_unsent());
+        let leaders = self.leaders.take_unsent();
+        let settings = self.settings.take_unsent();
         let (own, made_us) = &mut *self.own.borrow_mut();
         if settings.is_some() {
             (own.settings, *made_us) = (settings, now_us);

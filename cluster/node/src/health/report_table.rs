@@ -89,7 +89,9 @@ impl ReportTable {
 
     /// Returns the answer, if there is one, and the members whose reports have changed.
     pub(super) fn receive(&mut self, packet: Packet, now_us: u64) -> (Option<Packet>, Vec<u64>) {
-        let (mut answer, mut changed, mut size) = (Packet::default(), Vec::new(), 0);
+        let mut answer = Packet::default();
+        let mut changed = Vec::new();
+        let mut size = 0;
         if packet.digest.is_some() && packet.digest != self.digest().digest {
             answer.versions =
                 self.entries.iter().map(|(member, it)| (*member, it.version)).collect();

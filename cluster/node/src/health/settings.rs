@@ -103,12 +103,14 @@ impl SettingsReports {
 
     /// Sends this node's report if it is due.
     pub(super) fn tick(&self, conditions: impl FnOnce() -> Vec<Condition>) {
-        let (now_us, config) = (runtime::clock::monotonic_us(), self.context.config());
+        let now_us = runtime::clock::monotonic_us();
+        let config = self.context.config();
         if now_us < self.next_report_us.get() {
             return;
         }
         self.next_report_us.set(next_report_us(now_us));
-        let (peers, mut pairs) = (self.leaders.reporting_peers(), self.settings());
+        let peers = self.leaders.reporting_peers();
+        let mut pairs = self.settings();
         let health =
             self.health.next_report(&conditions(), configured_hosts(config).remove(&config.name));
         if self.placement.map().is_sparse() {

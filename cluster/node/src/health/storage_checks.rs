@@ -81,7 +81,8 @@ impl StorageChecks {
             return None;
         }
         let config = self.context.config();
-        let (name, used) = (&config.name, self.storage.engine().status().segment_bytes);
+        let name = &config.name;
+        let used = self.storage.engine().status().segment_bytes;
         let (limit, remedy) = match self.storage.engine().size_max() {
             0 => (String::new(), "add disk space"),
             max => (format!(" of {max} (`storage.disk_bytes_max`)"), "raise the limit"),
@@ -132,7 +133,8 @@ impl StorageChecks {
     }
 
     fn check_damage(&self) -> Option<Finding> {
-        let (groups, values) = (self.log_repair.repair_count(), self.scrubber.status().left);
+        let groups = self.log_repair.repair_count();
+        let values = self.scrubber.status().left;
         (groups != 0 || values != 0).then(|| {
 // A crash during the installation of a snapshot also discards entries.
 let when = if values == 0 { " if its log reports corruption" } else { "" };

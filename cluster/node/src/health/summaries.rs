@@ -55,7 +55,8 @@ impl Summaries {
 
     /// Returns the latest summary of each member that has sent one, sorted by name.
     pub(crate) fn of_peers(&self) -> Vec<PeerSummary> {
-        let (received, now_us) = (self.received.borrow(), runtime::clock::monotonic_us());
+        let received = self.received.borrow();
+        let now_us = runtime::clock::monotonic_us();
         let members = received.iter().filter(|(name, _)| self.is_member(name));
         members
             .map(|(name, (text, received_us))| PeerSummary {
@@ -71,8 +72,8 @@ impl Summaries {
         if !self.placement.map().is_sparse() {
             return;
         }
-        let (nodes, now_us) =
-            (self.placement.map().nodes().to_vec(), runtime::clock::monotonic_us());
+        let nodes = self.placement.map().nodes().to_vec();
+        let now_us = runtime::clock::monotonic_us();
         if self.requested_us.get() + REQUEST_INTERVAL_US <= now_us {
             self.requested_us.set(now_us);
             nodes.iter().for_each(|it| {

@@ -127,7 +127,8 @@ impl Checkpointer {
         let Some((mut start, keyspaces)) = self.mark().await else { return };
         Probe::CheckpointBegun.reach();
         let mut upto = Sequence(0);
-        let (stores, reserved) = (self.storage.stores(), self.quota.reserved_bytes());
+        let stores = self.storage.stores();
+        let reserved = self.quota.reserved_bytes();
         let allowance = compaction::allowance(&self.storage.engine(), stores, reserved, &plan);
         let ids = keyspaces.iter().map(|shards| shards.store());
         stores.choose_bases([DEFAULT_ID.into()].into_iter().chain(ids).collect(), allowance);

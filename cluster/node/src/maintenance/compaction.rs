@@ -78,7 +78,8 @@ impl Compactor {
 
     /// Runs compaction cycles until the node stops.
     pub(crate) async fn run_compaction(self: Rc<Self>) {
-        let (mut pause, mut planner) = (PAUSE, Planner::default());
+        let mut pause = PAUSE;
+        let mut planner = Planner::default();
         let mut has_cycled = false;
         loop {
             match std::mem::take(&mut has_cycled) {
@@ -94,7 +95,8 @@ impl Compactor {
             self.quota.size_reserve();
             let corrupt_segments = self.storage.damage().corrupt_segments();
             let plan = self.snapshot_receiver.plan_compaction(&corrupt_segments).or_else(|| {
-                let (engine, store) = (self.storage.engine(), self.storage.all_stores());
+                let engine = self.storage.engine();
+                let store = self.storage.all_stores();
                 planner.plan(&engine, store, &corrupt_segments, self.quota.reserved_bytes())
             });
             let plan = match plan {
@@ -147,8 +149,8 @@ impl Compactor {
 
     /// Runs one cycle. Returns whether it freed no space, or `None` if the node is stopping.
     async fn cycle(&self, plan: Plan) -> Option<bool> {
-        let (before, is_for_snapshot) =
-            (self.baseline_headroom(), self.snapshot_receiver.needs_space());
+        let before = self.baseline_headroom();
+        let is_for_snapshot = self.snapshot_receiver.needs_space();
         let granted_before = self.storage.engine().granted_space();
         let written = || self.storage.engine().status().chunk_bytes;
         let written_before = written();
@@ -241,7 +243,8 @@ impl Compactor {
 
     /// Returns the plan for a requested checkpoint: no victims, and space for repairs.
     fn repair_plan(&self) -> Plan {
-        let (engine, store) = (self.storage.engine(), self.storage.all_stores());
+        let engine = self.storage.engine();
+        let store = self.storage.all_stores();
         let grant =
             compaction::repair_size(store, self.quota.reserved_bytes(), engine.segment_size());
         Plan { grant, ..Plan::default() }
@@ -266,7 +269,8 @@ impl Compactor {
     /// stream's segment varies by the size of a large value even without a gain, so while there are
     /// no writes the recent maximum is used.
     fn baseline_headroom(&self) -> u64 {
-        let (engine, headroom) = (self.storage.engine(), self.effective_headroom());
+        let engine = self.storage.engine();
+        let headroom = self.effective_headroom();
         match self.last_cycle.get() {
             (written, most) if written == engine.status().chunk_bytes => {
                 most.clamp(headroom, headroom.saturating_add(engine.segment_size() / 4))
@@ -276,8 +280,9 @@ impl Compactor {
     }
 
     fn log_cycle(&self, event: &str, victims: &[u32]) {
-        let (headroom, engine, store) =
-            (self.quota.headroom(), self.storage.engine(), self.storage.all_stores());
+        let headroom = self.quota.headroom();
+        let engine = self.storage.engine();
+        let store = self.storage.all_stores();
         tracing::debug!(
             node = self.context.config().name,
             ?victims,
@@ -299,8 +304,10 @@ impl Compactor {
     /// Grants the reserve and plans the first cycle after a restart. Returns `None` if not even its
     /// checkpoint fits.
     fn plan_after_restart(&self) -> Option<Plan> {
-        let (mut engine, store) = (self.storage.engine_mut(), self.storage.all_stores());
-        let (segment, reserved) = (engine.segment_size(), self.quota.reserved_bytes());
+        let mut engine = self.storage.engine_mut();
+        let store = self.storage.all_stores();
+        let segment = engine.segment_size();
+        let reserved = self.quota.reserved_bytes();
         let checkpoint = compaction::checkpoint_size(store, reserved, segment);
         let grant = checkpoint + RESTART_MOVE_SEGMENTS * segment;
         engine.grant_space(grant);
@@ -361,7 +368,8 @@ impl Compactor {
     }
 
     fn relocate(&self, piece: &Piece) -> Result<u64, EngineError> {
-        let (mut engine, mut result) = (self.storage.engine_mut(), Ok(0));
+        let mut engine = self.storage.engine_mut();
+        let mut result = Ok(0);
         piece.records(|record, location| {
             let slots = self.context.slots_of(record.stream);
             let Ok(so_far) = result.as_ref().copied() else { return };

@@ -107,7 +107,8 @@ impl ExpirySweep {
     async fn sweep(&self, segment: u32, horizons: &Horizons) -> u64 {
         let stores = self.storage.stores();
         horizons.keys().for_each(|id| stores.get_mut(*id).begin_expiry_sweep(segment));
-        let (mut next, mut bytes) = (Some(0), 0);
+        let mut next = Some(0);
+        let mut bytes = 0;
         while let Some(offset) = next
             && let Some(piece) = self.storage.read_piece(segment, offset).await
         {

@@ -157,8 +157,8 @@ impl Scrubber {
 
     /// Checks the whole log once. A scheduled pass is aborted when an operator requests one.
     async fn pass(&self) {
-        let (is_fast, request_count) =
-            (self.is_requested.replace(false), self.status.borrow().asked);
+        let is_fast = self.is_requested.replace(false);
+        let request_count = self.status.borrow().asked;
         let mut pass = Pass::begin(&self.storage.engine(), self.storage.all_stores());
         let bytes = pass.bytes_left(&self.storage.engine());
         self.update_status(|status| {
@@ -168,7 +168,8 @@ impl Scrubber {
         let existing: BTreeSet<u32> =
             self.storage.engine().segments().map(|(segment, _)| segment).collect();
         self.harmless.borrow_mut().retain(|segment, _| existing.contains(segment));
-        let (mut bytes_read, started_us) = (0, runtime::clock::monotonic_us());
+        let mut bytes_read = 0;
+        let started_us = runtime::clock::monotonic_us();
         loop {
             let next = pass.next(&self.storage.engine(), self.storage.all_stores());
             let Some(mut check) = next else { break };
@@ -251,8 +252,8 @@ impl Scrubber {
         }
         let piece = self.storage.begin_scan(check.segment(), offset).await.ok()?;
         check.add_piece_with(&piece, |record, location| {
-            let (store, slots) =
-                (self.storage.store_of(record.stream), self.context.slots_of(record.stream));
+            let store = self.storage.store_of(record.stream);
+            let slots = self.context.slots_of(record.stream);
             evenkeel_engine::scrub::live_in(&store, record, location, &slots, slots::slot)
         });
         Some(piece.size() as u64)
@@ -262,7 +263,8 @@ impl Scrubber {
     async fn repair_segment(&self, check: &SegmentCheck) {
         let segment = check.segment();
         let is_known_harmless = {
-            let (store, harmless) = (self.storage.all_stores(), self.harmless.borrow());
+            let store = self.storage.all_stores();
+            let harmless = self.harmless.borrow();
             harmless.get(&segment) == Some(&check.damaged()) && !check.has_missing_records(store)
         };
         if check.next().is_some()
@@ -275,7 +277,9 @@ impl Scrubber {
         let stores = self.storage.stores();
         let replace = |id| stores.get_mut(id).replace_pages(segment, |page| check.has(page));
         let pages: usize = stores.ids().map(replace).sum();
-        let (mut intact, mut repaired, mut unrepaired) = (0, 0, 0);
+        let mut intact = 0;
+        let mut repaired = 0;
+        let mut unrepaired = 0;
         for id in stores.ids().filter(|id| stores.get(*id).live().contains_key(&segment)) {
             let shards = id
                 .range
@@ -312,9 +316,13 @@ impl Scrubber {
     /// Repairs the values of a keyspace that the check did not find. Returns the numbers of intact, repaired and
     /// unrepaired values, or `None` if the node is stopping.
     async fn repair_values(&self, shards: Shards, check: &SegmentCheck) -> Option<(u64, u64, u64)> {
-        let (mut intact, mut repaired, mut unrepaired, mut keys) = (0, 0, 0, 0);
+        let mut intact = 0;
+        let mut repaired = 0;
+        let mut unrepaired = 0;
+        let mut keys = 0;
         let mut consecutive_failures = 0;
-        let (mut next, mut hold) = ((0, Rank::default()), Hold::default());
+        let mut next = (0, Rank::default());
+        let mut hold = Hold::default();
         while next.0 < SLOT_COUNT {
             let found = {
                 let store = self.storage.stores().get(shards.store());

@@ -156,7 +156,9 @@ mod tests {
 
     #[test]
     fn a_ceiling_leaves_others_what_they_cannot_give_up() {
-        let (idle, busy, empty) = (durable(800, 4_000), durable(20_000, 500), cache(0));
+        let idle = durable(800, 4_000);
+        let busy = durable(20_000, 500);
+        let empty = cache(0);
         let division = Division::new(POOL, vec![idle, busy, empty]);
         assert_eq!(division.ceiling(&busy), POOL - 4_800);
         assert_eq!(division.ceiling(&empty), POOL - 4_800 - 1_300);

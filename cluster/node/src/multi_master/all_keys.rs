@@ -60,7 +60,8 @@ impl ShardReader for Reader<'_> {
     }
 
     async fn read(&self, shard: u16, command: &OwnedInvocation) -> Option<Reply> {
-        let (&Reader { this, call, .. }, range) = (self, positions(&self.entry.slots_of(shard)));
+        let &Reader { this, call, .. } = self;
+        let range = positions(&self.entry.slots_of(shard));
         let result = match command.borrowed().over_all_keys() {
             Some(AllKeys::Scan(Scan { cursor, pattern, count, kind })) => {
                 this.scan(call, cursor, count, Filter::new(pattern, kind)).await
@@ -152,7 +153,8 @@ impl MultiMaster {
     }
 
     async fn flush(self: &Rc<Self>, call: Call) -> Result<()> {
-        let (mut start, mut has_written) = (0, false);
+        let mut start = 0;
+        let mut has_written = false;
         let failed = |error, has_written: bool| if has_written { partial(error) } else { error };
         while start < END {
             let deletes;
@@ -172,7 +174,8 @@ impl MultiMaster {
         call: Call,
         mut start: u64,
     ) -> Result<(Vec<Replacement>, u64)> {
-        let (mut deletes, mut size) = (Vec::new(), 0);
+        let mut deletes = Vec::new();
+        let mut size = 0;
         while start < END && size < batch_limit(LISTED_SIZE_MAX, "listed-size") {
             let page;
             (page, start) = self.page(call, start..END, u64::MAX).await?;

@@ -244,7 +244,9 @@ pub(super) fn listed(list: &Response) -> Result<impl Iterator<Item = (&Bytes, Ve
 }
 
 pub(super) fn hashes(slots: &Range<u16>, width: u16) -> Operation {
-    let (start, end, width) = (slots.start.into(), slots.end.into(), width.into());
+    let start = slots.start.into();
+    let end = slots.end.into();
+    let width = width.into();
     Operation::Hashes(Hashes { start, end, width })
 }
 

@@ -131,7 +131,8 @@ impl MultiMaster {
             1 < members.len() || buggify_at(BuggifyPoint::KeyByKey, "batch-of-one")
         });
         let start = |(call, members): (Call, Vec<Member>)| {
-            let (slot, size) = (members[0].slot, members.len() * REQUEST_BYTES_MIN);
+            let slot = members[0].slot;
+            let size = members.len() * REQUEST_BYTES_MIN;
             Rc::clone(&self.admission).run(
                 slot,
                 size,
@@ -149,14 +150,16 @@ impl MultiMaster {
         if members.is_empty() {
             return Ok(());
         }
-        let (call, own) = (Call { deadline: self.deadline(), ..call }, self.context.replica());
+        let call = Call { deadline: self.deadline(), ..call };
+        let own = self.context.replica();
         let writes = batch_of(members.iter().map(|it| (it, Operation::Write(it.write.clone()))));
         let result = self.call(own, &layout, writes, call.deadline).await;
         let mut stored = Vec::with_capacity(members.len());
         for (index, member) in members.into_iter().enumerate() {
             let error = match &result {
                 Ok(response) if response.keys[index].is_empty() => {
-                    let (key, versions) = (member.write.key.clone(), response.sets[index].clone());
+                    let key = member.write.key.clone();
+                    let versions = response.sets[index].clone();
                     stored.push((member, Merge { key, versions, returns_newer: false }));
                     continue;
                 }

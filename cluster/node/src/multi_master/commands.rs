@@ -137,7 +137,8 @@ impl MultiMaster {
             None => self.read_kind(),
         };
         let entry = order.enter(kind, command.keys().map(slots::slot).collect());
-        let (this, owned) = (Rc::clone(self), command.into_owned());
+        let this = Rc::clone(self);
+        let owned = command.into_owned();
         self.start(keyspace, order, entry, async move |call| {
             match owned.borrowed().over_all_keys() {
                 Some(command) => Box::pin(this.run_on_all_keys(call, command, &owned)).await,
@@ -189,7 +190,8 @@ impl MultiMaster {
         key: &[u8],
         count: Option<usize>,
     ) -> usize {
-        let (replicas, slot) = (self.replicas.borrow(), slots::slot(key));
+        let replicas = self.replicas.borrow();
+        let slot = slots::slot(key);
         let size = replicas.get(&keyspace).and_then(|replica| {
             let page_count = replica.pages.count_in(slot).min(count.unwrap_or(0));
             let of_pages = MULTI_MASTER_COLLECTION_SIZE_MAX.min(page_count * PAGE_SIZE_MAX);
@@ -209,7 +211,8 @@ impl MultiMaster {
     ) -> Execution {
         let default = self.placement.map().catalog().get(keyspace).map(|it| it.consistency);
         let Some(default) = default else { return Execution::Done(dropped().into()) };
-        let (this, level) = (Rc::clone(self), order.consistency().unwrap_or(default));
+        let this = Rc::clone(self);
+        let level = order.consistency().unwrap_or(default);
         let caller = Caller::new(order);
         Execution::Pending(Box::pin(async move {
             let _permit = entry.permit().await;
@@ -246,7 +249,8 @@ impl MultiMaster {
         command: &Invocation<'_>,
     ) -> Result<Reply> {
         command.keys().try_for_each(|key| check(key, 0))?;
-        let (is_blind, is_replaced) = (command.has(OVERWRITES), command.has(OVERWRITES | DELETES));
+        let is_blind = command.has(OVERWRITES);
+        let is_replaced = command.has(OVERWRITES | DELETES);
         let mut by_key = BTreeMap::new();
         if !(is_blind && call.level == Consistency::One) {
             let keeps_values = command.returns_values() || command.keys().count() == 1;
@@ -315,7 +319,8 @@ impl MultiMaster {
             return None;
         };
         check(key, value.len()).ok()?;
-        let (key, value) = (owned.share(key), Some(owned.share(value)));
+        let key = owned.share(key);
+        let value = Some(owned.share(value));
         Some((reply, Write { key, value, expires_at_ms, ..Write::default() }))
     }
 
@@ -339,7 +344,8 @@ impl MultiMaster {
         keeps_values: bool,
     ) -> Result<BTreeMap<Bytes, VersionSet>> {
         let keys: Vec<Bytes> = command.keys().map(Bytes::copy_from_slice).collect();
-        let (mut by_key, mut size) = (BTreeMap::new(), 0);
+        let mut by_key = BTreeMap::new();
+        let mut size = 0;
         for keys in keys.chunks(WINDOW) {
             let reads = keys.iter().map(|key| Rc::clone(self).read(call, key.clone(), is_replaced));
             for (key, versions) in keys.iter().zip(join_all(reads).await) {

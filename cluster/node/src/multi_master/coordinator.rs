@@ -60,7 +60,8 @@ impl MultiMaster {
         key: Bytes,
         is_replaced: bool,
     ) -> Result<VersionSet> {
-        let (slot, admission) = (slots::slot(&key), Rc::clone(&self.admission));
+        let slot = slots::slot(&key);
+        let admission = Rc::clone(&self.admission);
         let size = match self.layout_of(call, slot)?.has_data(self.context.replica()) {
             true => self.replica(call.keyspace).and_then(|it| it.store.size_of(slot, &key)),
             false => Some(WRITTEN_BYTES_MAX / 2),
@@ -73,8 +74,10 @@ impl MultiMaster {
     /// Has one replica store a new version, and sends the result to the others.
     pub(super) async fn write_version(self: Rc<Self>, call: Call, new: Replacement) -> Result<()> {
         let Replacement { write, lacks_increments } = new;
-        let (key, size) = (write.key.clone(), write.value.as_ref().map_or(0, Bytes::len));
-        let (slot, admission) = (slots::slot(&key), Rc::clone(&self.admission));
+        let key = write.key.clone();
+        let size = write.value.as_ref().map_or(0, Bytes::len);
+        let slot = slots::slot(&key);
+        let admission = Rc::clone(&self.admission);
         if lacks_increments {
             let request = Box::pin(self.read_whole_and_write(call, write));
             return admission.run(slot, size + WRITTEN_BYTES_MAX, request).await;
@@ -84,7 +87,8 @@ impl MultiMaster {
 
     async fn read_whole_and_write(self: Rc<Self>, call: Call, write: Write) -> Result<()> {
         let Write { key, value, expires_at_ms, .. } = write;
-        let (call, mut read) = (Call { deadline: self.deadline(), ..call }, VersionSet::default());
+        let call = Call { deadline: self.deadline(), ..call };
+        let mut read = VersionSet::default();
         for (_, answer) in self.query(call, slots::slot(&key), Action::read_whole(&key)).await?.1 {
             read.merge(&decode_set(&answer.versions)?);
         }
@@ -104,7 +108,8 @@ impl MultiMaster {
         versions.renew(now_ms, expires_at_ms, self.clock.borrow_mut().tick(now_ms, Timestamp(0)));
         let merge =
             Merge { key: key.clone(), versions: encode_set(&versions), returns_newer: true };
-        let (slot, size) = (slots::slot(&key), merge.versions.len());
+        let slot = slots::slot(&key);
+        let size = merge.versions.len();
         let change = Box::pin(Rc::clone(self).change(call, key, Operation::Merge(merge)));
         Rc::clone(&self.admission).run(slot, size, change).await?;
         if old_ms != 0 && old_ms.saturating_add(RENEWAL_DELAY_MS_MAX) < self.now_ms() {
@@ -122,7 +127,8 @@ impl MultiMaster {
         let call = Call { deadline: self.deadline(), ..call };
         let slot = slots::slot(&key);
         let (layout, answers) = self.query(call, slot, Operation::Read(key.clone()).into()).await?;
-        let (mut merged, mut digests) = (VersionSet::default(), SmallVec::<[_; 3]>::new());
+        let mut merged = VersionSet::default();
+        let mut digests = SmallVec::<[_; 3]>::new();
         for equal in answers.chunk_by(|one, next| one.1.versions == next.1.versions) {
             let versions = decode_set(&equal[0].1.versions)?;
             let digest = digest(&key, &versions);
@@ -137,7 +143,8 @@ impl MultiMaster {
         if 1 < merged.plain_siblings().count() {
             self.count(|counters| counters.sibling_reads += 1);
         }
-        let (wanted, count) = (digest(&key, &merged), digests.len());
+        let wanted = digest(&key, &merged);
+        let count = digests.len();
         let current: Nodes =
             digests.into_iter().filter(|it| it.1 == wanted).map(|it| it.0).collect();
         if merged.is_abridged() && current.len() < count {
@@ -320,7 +327,8 @@ impl MultiMaster {
     ) -> (Answers, Option<RequestError>) {
         let shared = Rc::new((layout.clone(), operation.clone()));
         let start = |node| {
-            let (this, shared) = (Rc::clone(self), Rc::clone(&shared));
+            let this = Rc::clone(self);
+            let shared = Rc::clone(&shared);
             (
                 node,
                 Box::pin(async move { this.call_or_hint(call, node, &shared.0, &shared.1).await }),
@@ -329,7 +337,8 @@ impl MultiMaster {
         let mut calls: SmallVec<[_; 3]> =
             layout.members().into_iter().filter(|node| !done.contains(node)).map(start).collect();
         let is_merge = operation.is_merge();
-        let (mut answers, mut refusal) = (Vec::new(), None);
+        let mut answers = Vec::new();
+        let mut refusal = None;
         poll_fn(|context| {
             calls.retain_mut(|(node, result)| {
                 match result.as_mut().poll(context) {

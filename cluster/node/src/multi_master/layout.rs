@@ -96,7 +96,8 @@ impl Layout {
 
     /// Describes, for an error message, that only `answered` replicas have answered.
     pub(super) fn describe_shortage(&self, level: Consistency, answered: usize) -> String {
-        let (total, needed) = (self.members().len(), level.needed_of(self.replicas.len()));
+        let total = self.members().len();
+        let needed = level.needed_of(self.replicas.len());
         let previous = if self.is_moving { " of both the old and the new replicas" } else { "" };
         let level = level.name();
         format!("{answered} of {total} replicas answered, but `{level}` needs {needed}{previous}")

@@ -104,7 +104,8 @@ impl LocalStore {
     /// Returns `None` if the group is not ready or the disk is needed. The stored keys have no TTL.
     fn get_from_memory(&self, key: &[u8]) -> Option<Option<Bytes>> {
         self.client.has_lease(self.group).then_some(())?;
-        let (slot, mut store) = (slots::slot(key), self.storage.store_of_mut(self.group));
+        let slot = slots::slot(key);
+        let mut store = self.storage.store_of_mut(self.group);
         (!store.may_be_spilled(slot, key)).then_some(())?;
         match store.get(slot, key).map(|found| found.value) {
             None => Some(None),

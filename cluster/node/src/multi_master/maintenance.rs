@@ -96,8 +96,9 @@ impl MultiMaster {
                 continue;
             }
             let maintain = |&shard: &u16| {
-                let (this, replica, purger) =
-                    (Rc::clone(&self), Rc::clone(&replica), Rc::clone(&purger));
+                let this = Rc::clone(&self);
+                let replica = Rc::clone(&replica);
+                let purger = Rc::clone(&purger);
                 async move {
                     let id = ShardId { keyspace: replica.id, shard };
                     let layout = Layout::of(&this.placement.map(), id).ok_or_else(dropped)?;
@@ -141,10 +142,10 @@ impl MultiMaster {
     }
 
     async fn run_pass(self: &Rc<Self>, replica: &Replica, layout: &Layout) -> Pass {
-        let (shard, own) =
-            (&replica.shards[usize::from(layout.shard.shard)], self.context.replica());
-        let (actor, mut pass) =
-            (shard.stored().actor, Pass { began_ms: self.now_ms(), ..Pass::default() });
+        let shard = &replica.shards[usize::from(layout.shard.shard)];
+        let own = self.context.replica();
+        let actor = shard.stored().actor;
+        let mut pass = Pass { began_ms: self.now_ms(), ..Pass::default() };
         for peer in layout.members().into_iter().filter(|peer| *peer != own) {
             match self.exchange(layout, peer).await {
                 Ok(exchanged) => {
@@ -185,8 +186,8 @@ impl MultiMaster {
 
     /// Deletes the keys of a shard that has moved away, once all of its replicas have them.
     async fn hand_over(self: &Rc<Self>, replica: &Rc<Replica>, layout: &Layout) -> Result<()> {
-        let (shard, all) =
-            (&replica.shards[usize::from(layout.shard.shard)], positions(&layout.slots));
+        let shard = &replica.shards[usize::from(layout.shard.shard)];
+        let all = positions(&layout.slots);
         shard.fence(&replica.store, 0).await?;
         if replica.keys(all.clone(), 1).await?.0.is_empty() {
             return Ok(());
@@ -204,7 +205,9 @@ impl MultiMaster {
             (keys, start) =
                 replica.keys(start..all.end, batch_limit(WINDOW, "maintenance-window")).await?;
             let remove = |key: Bytes| {
-                let (this, replica, layout) = (Rc::clone(self), Rc::clone(replica), layout.clone());
+                let this = Rc::clone(self);
+                let replica = Rc::clone(replica);
+                let layout = layout.clone();
                 async move {
                     let mut locked = replica.lock_root(&key).await?;
                     if this.is_current(&layout) { locked.remove().await } else { Ok(()) }

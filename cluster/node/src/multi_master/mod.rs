@@ -143,7 +143,8 @@ impl MultiMaster {
 
     /// Follows the keyspaces that this node has opened or closed.
     pub(crate) fn reconcile(self: &Rc<Self>) {
-        let (map, mut replicas) = (self.placement.map(), self.replicas.borrow_mut());
+        let map = self.placement.map();
+        let mut replicas = self.replicas.borrow_mut();
         replicas.retain(|id, _| self.context.is_open(*id));
         for entry in map.catalog().keyspaces().iter().filter(|it| it.mode == Mode::MultiMaster) {
             if self.context.is_open(entry.id) && !replicas.contains_key(&entry.id) {
@@ -279,7 +280,8 @@ async fn join_all<T: 'static>(
     let mut futures: Vec<_> = futures.into_iter().collect();
     let Some(last) = futures.pop() else { return Vec::new() };
     let tasks: Vec<_> = futures.into_iter().map(runtime::spawn).collect();
-    let (last, mut results) = (last.await, Vec::new());
+    let last = last.await;
+    let mut results = Vec::new();
     for task in tasks {
         results.push(task.await.unwrap_or_else(|| Err(ErrorKind::Stopping.error(""))));
     }

@@ -82,7 +82,8 @@ impl Pages {
             value: Some(page.encode().into()),
         };
         let mut entries: Vec<Vec<KeyChange>> = Vec::new();
-        let (size_max, mut size) = (batch_limit(ENTRY_SIZE_MAX, "version-pages"), 0);
+        let size_max = batch_limit(ENTRY_SIZE_MAX, "version-pages");
+        let mut size = 0;
         for change in added.iter().map(put).chain([root]) {
             let own_size = change.value.as_ref().map_or(0, Bytes::len);
             size += own_size;

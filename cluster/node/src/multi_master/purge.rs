@@ -128,7 +128,8 @@ impl Purger {
             false => pass.began_ms.saturating_sub(PURGE_DELAY_MS),
         };
         shard.settled_ms.set(due_ms);
-        let (mut purged, mut awaited) = (Vec::new(), VersionVector::default());
+        let mut purged = Vec::new();
+        let mut awaited = VersionVector::default();
         {
             let dead = shard.dead.borrow();
             for (entry, context) in
@@ -171,8 +172,11 @@ impl Purger {
         let shard = &self.replica.shards[usize::from(layout.shard.shard)];
         let keys = shard.with_resets.borrow().iter().take(EXAMINED_COUNT_MAX).cloned().collect();
         let purge = |key: &Bytes| {
-            let (node, replica) = (Rc::clone(&self.node), Rc::clone(&self.replica));
-            let (key, layout, stable) = (key.clone(), layout.clone(), stable.clone());
+            let node = Rc::clone(&self.node);
+            let replica = Rc::clone(&self.replica);
+            let key = key.clone();
+            let layout = layout.clone();
+            let stable = stable.clone();
             async move {
                 let mut locked = replica.lock(&key).await?;
                 let mut versions = locked.versions.clone();
@@ -251,10 +255,8 @@ impl Purger {
                 if floor.covers(&dots) || PlantedBug::LostActorNotRetired.is_planted() {
                     return Ok(());
                 }
-                let (generation, quiet_us) = (
-                    layout.generation,
-                    now().0 + self.node.context.timeouts().request_timeout_us(),
-                );
+                let generation = layout.generation;
+                let quiet_us = now().0 + self.node.context.timeouts().request_timeout_us();
                 Retiring { dots, generation, quiet_us, is_quiet: false }
             }
             Some(Retiring { dots, is_quiet: true, .. }) => {

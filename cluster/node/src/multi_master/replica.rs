@@ -140,7 +140,8 @@ impl Replica {
             let _guard = self.guard(slot).await;
             self.loading_slot.set(Some(slot));
             self.shard_of(slot).unlisted.remove_all(slot);
-            let (mut leaf, mut page_ids) = (0, BTreeSet::new());
+            let mut leaf = 0;
+            let mut page_ids = BTreeSet::new();
             let all = self.store.all_keys_in(slot, &mut hold).await?;
             let (reserved, keys): (Vec<Bytes>, Vec<Bytes>) =
                 all.into_iter().partition(|key| key.starts_with(RESERVED_PREFIX));
@@ -199,7 +200,8 @@ impl Replica {
     /// Returns about `count` keys at the start of a range of positions, and where they end.
     pub(super) async fn keys(&self, range: Range<u64>, count: usize) -> Result<(Vec<Bytes>, u64)> {
         let mut hold = Hold::default();
-        let (mut keys, mut last) = (Vec::new(), None);
+        let mut keys = Vec::new();
+        let mut last = None;
         for slot in range.start >> HASH_BITS..range.end.div_ceil(1 << HASH_BITS) {
             if self.store.len_in(slot as u16) == 0 {
                 continue;
@@ -426,7 +428,8 @@ impl Locked<'_> {
         let Locked { replica, key, slot, .. } = *self;
         let change = digest(key, &self.versions) ^ digest(key, &new);
         if change != 0 {
-            let (floor, pages) = (replica.shard_of(slot).floor(), stored_apart(&new));
+            let floor = replica.shard_of(slot).floor();
+            let pages = stored_apart(&new);
             let encoded = match pages {
                 [] => new.encode(&floor),
                 _ if replica.store.has_indexes() => new.indexed_root().encode(&floor),

@@ -202,7 +202,8 @@ impl MultiMaster {
         deadline: Deadline,
     ) -> Result<Response> {
         let request = Request { map_epoch: self.peers.map_epoch(), ..request };
-        let (waiting, timeouts) = (&self.calls.waiting, self.context.timeouts());
+        let waiting = &self.calls.waiting;
+        let timeouts = self.context.timeouts();
         let response = if self.context.is_self(node) {
             // In its own task, so that a timeout does not interrupt a write.
             let this = Rc::clone(self);
@@ -271,7 +272,8 @@ impl MultiMaster {
         typed: Option<TypedOperation>,
         is_remote: bool,
     ) -> Response {
-        let (id, served_count) = (request.id, &self.calls.served_count);
+        let id = request.id;
+        let served_count = &self.calls.served_count;
         let own_count = match &typed {
             Some(TypedOperation::Batch(batch)) => batch.requests.len(),
             _ => 1,

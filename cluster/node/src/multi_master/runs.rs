@@ -68,7 +68,8 @@ impl MultiMaster {
         if !statements.iter().all(|it| it.command().is_some_and(is_suited)) {
             return Execution::Done(conflict());
         }
-        let (this, key) = (Rc::clone(self), Bytes::copy_from_slice(key));
+        let this = Rc::clone(self);
+        let key = Bytes::copy_from_slice(key);
         let entry = order.enter(Kind::Write, Slots::One(slots::slot(&key)));
         self.start(keyspace, order, entry, async move |call| {
             this.run_on_key(call, &key, &statements).await
@@ -91,10 +92,13 @@ impl MultiMaster {
             let commands = commands().map(Invocation::into_owned).collect();
             return self.run_all_on_replica(call, key.clone(), commands).await.map(Reply::Array);
         };
-        let (ttls, now_ms) = (self.ttls(call.keyspace), self.now_ms());
+        let ttls = self.ttls(call.keyspace);
+        let now_ms = self.now_ms();
         let stored = Versions::new([(key.clone(), versions.clone())].into(), ttls, now_ms);
         let mut progress = Progress { stored, written: None };
-        let (mut replies, mut size, mut hits) = (Vec::new(), 0, Vec::new());
+        let mut replies = Vec::new();
+        let mut size = 0;
+        let mut hits = Vec::new();
         for command in commands() {
             if !command.is_write() {
                 hits.push(progress.is_live(key, now_ms));

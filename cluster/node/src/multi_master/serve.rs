@@ -50,7 +50,8 @@ impl MultiMaster {
         };
         let layout = layout.unfenced_if(request.is_unfenced);
         let shard = &replica.shards[usize::from(id.shard)];
-        let (actor, was_incomplete) = (shard.stored().actor, shard.stored().is_incomplete);
+        let actor = shard.stored().actor;
+        let was_incomplete = shard.stored().is_incomplete;
         let response = match (request.operation, typed) {
             (Some(operation), _) => self.serve_basic(&replica, shard, &layout, operation).await,
             (None, Some(typed)) => {
@@ -144,7 +145,8 @@ impl MultiMaster {
         }
         let dot = ticket.next_dot(&replica.store).await?;
         let latest = versions.latest().map(|sibling| sibling.timestamp).unwrap_or_default();
-        let (now_ms, after) = (self.now_ms(), latest.max(Timestamp(after)));
+        let now_ms = self.now_ms();
+        let after = latest.max(Timestamp(after));
         if now_ms < latest.ms() && PlantedBug::AheadClockWins.is_planted() {
             return Ok(encode_set(&versions));
         }
@@ -266,6 +268,7 @@ async fn hashes(
         return Err(ErrorKind::TryAgain.error("a replica is still reading its keys"));
     }
     replica.store.check_no_write_abandoned()?;
-    let (floor, numbers) = (shard.floor(), replica.hashes(slots, hashes.width as usize));
+    let floor = shard.floor();
+    let numbers = replica.hashes(slots, hashes.width as usize);
     Ok(Response { versions: encode_vector(&floor), numbers, ..Response::default() })
 }

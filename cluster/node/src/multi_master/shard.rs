@@ -76,7 +76,8 @@ pub(crate) fn incomplete_shard(key: &[u8], state: Bytes) -> Option<u16> {
 impl Stored {
     /// Returns the state of a replica that has seen nothing.
     fn new(generation: u64, is_incomplete: bool) -> Stored {
-        let (actor, floor) = (runtime::random_u64(), VersionVector::default());
+        let actor = runtime::random_u64();
+        let floor = VersionVector::default();
         Stored { actor, reserved: 0, generation, is_incomplete, floor }
     }
 
@@ -92,7 +93,9 @@ impl Stored {
 
     fn decode(mut bytes: Bytes) -> Option<Stored> {
         let mut number = || bytes.try_get_u64_le().ok();
-        let (actor, reserved, generation) = (number()?, number()?, number()?);
+        let actor = number()?;
+        let reserved = number()?;
+        let generation = number()?;
         let is_incomplete = bytes.try_get_u8().ok()? != 0;
         let floor = VersionVector::decode(&mut bytes)?;
         Some(Stored { actor, reserved, generation, is_incomplete, floor })
@@ -148,7 +151,8 @@ impl Shard {
     }
 
     pub(super) fn floor(&self) -> VersionVector {
-        let (stored, writes) = (self.stored(), self.writes.borrow());
+        let stored = self.stored();
+        let writes = self.writes.borrow();
         let counter = writes.values().next().copied().unwrap_or(self.last_counter.get());
         let mut floor = stored.floor.clone();
         floor.insert(Dot { actor: stored.actor, counter });

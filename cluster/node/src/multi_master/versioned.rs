@@ -75,7 +75,8 @@ impl MultiMaster {
             };
             let expires_at_ms = if value.is_some() { expires_at_ms } else { 0 };
             let context = Replaced { is_restore, ..replaced }.encode().into();
-            let (key, value) = (key.clone(), value.clone());
+            let key = key.clone();
+            let value = value.clone();
             let write = Write { key, value, expires_at_ms, context, replaces_all: false, after };
             Rc::clone(&this)
                 .write_version(call, Replacement { write, lacks_increments: false })

@@ -69,7 +69,8 @@ impl KnownMembers {
         {
             return;
         }
-        let (name, replica) = (format!("{PREFIX}{}", token.name), ReplicaId(token.replica));
+        let name = format!("{PREFIX}{}", token.name);
+        let replica = ReplicaId(token.replica);
         MetaRecord::KnownMember { name: name.clone(), replica }
             .append(&self.storage, PLACEMENT_GROUP);
         self.recorded.borrow_mut().push((name, replica));
@@ -78,7 +79,8 @@ impl KnownMembers {
 
     /// Returns all known members and tokens, including those that are not durable yet.
     pub(crate) fn all_known(&self) -> Vec<(String, ReplicaId)> {
-        let (recorded, pending) = (self.recorded.borrow(), self.pending.borrow());
+        let recorded = self.recorded.borrow();
+        let pending = self.pending.borrow();
         recorded.iter().chain(pending.iter()).cloned().collect()
     }
 

@@ -93,7 +93,8 @@ impl Placement {
 
     /// Returns when this node last heard a majority of a group's voters, on the monotonic clock.
     pub(crate) fn quorum_heard_us(&self, number: u32) -> u64 {
-        let (map, now_us) = (self.map(), now().0);
+        let map = self.map();
+        let now_us = now().0;
         if is_private(&map, number) {
             return now_us;
         }
@@ -132,7 +133,8 @@ impl Placement {
     }
 
     pub(crate) fn colocations(&self) -> Vec<Colocation> {
-        let (map, mut cached) = (self.map(), self.colocations.borrow_mut());
+        let map = self.map();
+        let mut cached = self.colocations.borrow_mut();
         if cached.0 != map.epoch() {
             *cached = (map.epoch(), domains::colocations(&map));
         }
@@ -192,7 +194,8 @@ impl Placement {
         let map = PlacementMap::decode(bytes)
             .inspect_err(|error| tracing::warn!(%error, "a peer sent an invalid placement map"))
             .ok()?;
-        let (theirs, ours) = (map.shards().len(), self.map().shards().len());
+        let theirs = map.shards().len();
+        let ours = self.map().shards().len();
         if theirs != ours {
             tracing::warn!(theirs, ours, "a peer sent a placement map with another shard count");
             return None;
@@ -381,7 +384,8 @@ impl Placement {
         let has_alive_voter = responsive.clone().any(|it| is_voter(&it) && self.is_alive(it));
         let (voters, others): (Vec<_>, Vec<_>) =
             responsive.filter(|it| !has_alive_voter || self.is_alive(*it)).partition(is_voter);
-        let (round, position) = (tries / (voters.len() + 1), tries % (voters.len() + 1));
+        let round = tries / (voters.len() + 1);
+        let position = tries % (voters.len() + 1);
         voters.get(position).or_else(|| others.get(round % others.len().max(1))).copied()
     }
 

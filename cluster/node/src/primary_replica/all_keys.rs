@@ -28,7 +28,8 @@ impl Dispatcher {
         owned: OwnedInvocation,
         order: &PipelineOrder,
     ) -> Execution {
-        let (this, caller) = (Rc::clone(self), Caller::new(order).queued());
+        let this = Rc::clone(self);
+        let caller = Caller::new(order).queued();
         let entry = order.enter(Kind::Exclusive, Slots::None);
         Execution::Pending(Box::pin(async move {
             let _permit = entry.permit().await;
@@ -79,7 +80,8 @@ impl ShardReader for Reader<'_> {
     }
 
     async fn read(&self, shard: u16, command: &OwnedInvocation) -> Option<Reply> {
-        let (Reader { this, caller, .. }, shard) = (self, self.keyspace.shard(shard));
+        let Reader { this, caller, .. } = self;
+        let shard = self.keyspace.shard(shard);
         // Every node reports a shard without a running primary, because otherwise none might.
         if this.calls.redirects()
             && !caller.order.never_redirects()

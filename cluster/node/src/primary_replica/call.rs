@@ -160,7 +160,8 @@ impl PrimaryCall {
                 "no write but a flush is repeated after an unknown outcome"
             );
         }
-        let (calls, started_us) = (Rc::clone(calls), now().0);
+        let calls = Rc::clone(calls);
+        let started_us = now().0;
         PrimaryCall { calls, request, order, permit, doubt: None, started_us, was_locked: false }
     }
 
@@ -282,7 +283,8 @@ impl ShardCall for PrimaryCall {
 
     async fn forward(&mut self, to: PrimaryRoute, deadline: &Deadline) -> Next {
         let ShardCalls { host, remote, .. } = &*self.calls;
-        let (work, map_epoch) = (&self.request.work, host.map_epoch.get());
+        let work = &self.request.work;
+        let map_epoch = host.map_epoch.get();
         let encoded = match &self.doubt {
             Some(doubt) => work.encode_repeat(doubt.id, doubt.epoch),
             None => work.encode(),

@@ -112,7 +112,8 @@ impl Dispatcher {
             let shard = keyspace.shard(shard as u16);
             ShardWork { shard, work: work_of(part), is_repeatable, slot: None }
         }));
-        let (this, caller) = (Rc::clone(self), Caller::new(order).queued());
+        let this = Rc::clone(self);
+        let caller = Caller::new(order).queued();
         Execution::Pending(Box::pin(async move {
             let _permit = entry.permit().await;
             match read {
@@ -224,7 +225,8 @@ impl Dispatcher {
         if let (Entry::Now(_), Some(moved)) = (&entry, self.calls.moved(&call, order)) {
             return Execution::Done(moved);
         }
-        let (this, caller) = (Rc::clone(self), Caller::new(order).queued());
+        let this = Rc::clone(self);
+        let caller = Caller::new(order).queued();
         Execution::Pending(Box::pin(async move {
             let permit = entry.permit().await;
             this.call(call, caller, permit).await

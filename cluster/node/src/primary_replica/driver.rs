@@ -73,7 +73,8 @@ impl PrimaryReplica {
 
     /// Handles a frame for this node, or passes it on once.
     fn on_relayed(&self, sender: ReplicaId, relayed: Relayed) {
-        let (from, to) = (ReplicaId(relayed.from), ReplicaId(relayed.to));
+        let from = ReplicaId(relayed.from);
+        let to = ReplicaId(relayed.to);
         if to != self.host.me.node {
             if from == sender {
                 Probe::RequestRelayed.reach();
@@ -87,7 +88,8 @@ impl PrimaryReplica {
     }
 
     async fn run_ticks(self: Rc<Self>) {
-        let (host, mut busy_us) = (&*self.host, 0);
+        let host = &*self.host;
+        let mut busy_us = 0;
         while !host.context.is_closing() {
             if let Some(duration) = host.peers.watchdog().busy_since(&mut busy_us) {
                 self.excuse(host.context.replica(), duration);
@@ -122,7 +124,8 @@ impl PrimaryReplica {
 
     /// Ends a round whenever there is something to send, and does the background work in steps.
     async fn run_rounds(self: Rc<Self>) {
-        let (host, mut map_epoch) = (&*self.host, 0);
+        let host = &*self.host;
+        let mut map_epoch = 0;
         while !host.context.is_closing() {
             host.refresh();
             if std::mem::replace(&mut map_epoch, host.map_epoch.get()) != map_epoch {

@@ -113,7 +113,8 @@ impl FlushAll {
 
     /// Increments the map's flush count, and returns the new value.
     async fn count_flush(&self) -> Option<u64> {
-        let (deadline, mut epoch_min) = (self.host.context.timeouts().start(), 0);
+        let deadline = self.host.context.timeouts().start();
+        let mut epoch_min = 0;
         while !self.host.context.timeouts().has_passed(deadline, || Outlook::INTERNAL) {
             let (at_epoch, count) = {
                 let map = self.host.placement.map();

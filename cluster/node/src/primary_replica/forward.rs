@@ -282,8 +282,10 @@ impl RemotePrimaries {
     ///
     /// A request does not seem lost while its node answers earlier ones, or while any node is computing.
     pub(super) fn abandon_lost(&self, now: Micros) {
-        let (host, answered_us) = (&self.host, self.answered_us.take());
-        let (core, timeouts) = (host.core.borrow(), host.context.timeouts());
+        let host = &self.host;
+        let answered_us = self.answered_us.take();
+        let core = host.core.borrow();
+        let timeouts = host.context.timeouts();
         let running_us = timeouts.running_us(now.0);
         let busy_us = timeouts.running_us(host.peers.watchdog().peer_busy_us());
         let is_awaited = |sent: &mut Sent| {

@@ -312,7 +312,8 @@ impl Host {
 
     /// Returns the other members that are sending heartbeats.
     pub(super) fn heard_peers(&self) -> Vec<ReplicaId> {
-        let (core, now) = (self.core.borrow(), now());
+        let core = self.core.borrow();
+        let now = now();
         let members = core.map().nodes().iter().map(|node| node.replica);
         members.filter(|node| *node != self.me.node && core.is_heard(*node, now)).collect()
     }

@@ -130,7 +130,8 @@ mod tests {
 
     #[test]
     fn reports_are_in_proportion_to_the_writes() {
-        let (mut reads, mut reports) = (ReportedReads::default(), Vec::new());
+        let mut reads = ReportedReads::default();
+        let mut reports = Vec::new();
         for _ in 0..PERIODS_PER_RESEND {
             reports
                 .extend((0..100).filter_map(|_| reads.record_read(7, PERIODS_PER_BUDGET * 1000)));

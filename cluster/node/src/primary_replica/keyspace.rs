@@ -59,7 +59,8 @@ struct Term {
 
 impl Keyspace {
     pub(super) fn new(entry: &KeyspaceEntry, cache: Rc<LocalCache>) -> Rc<Keyspace> {
-        let (id, shard_count) = (entry.id, entry.shards.len() as u16);
+        let id = entry.id;
+        let shard_count = entry.shards.len() as u16;
         let terms = vec![Cell::default(); entry.shards.len()].into();
         Rc::new(Keyspace {
             id,
@@ -238,7 +239,8 @@ impl Keyspace {
 
     /// See `Node::cached_items`.
     pub(super) fn items(&self, shard: u16) -> BTreeMap<Vec<u8>, (u64, u64)> {
-        let (store, mut items) = (self.cache.store(), BTreeMap::new());
+        let store = self.cache.store();
+        let mut items = BTreeMap::new();
         let slots = if store.is_empty() { 0..0 } else { self.slots_of(shard) };
         for slot in slots.filter(|it| store.len_in(*it) != 0) {
             for (_, key, found) in store.keys_from(slot, Rank::default()) {
@@ -293,7 +295,8 @@ impl Keyspace {
     pub(super) fn end_batch(&self) -> MissingTables {
         let store = &mut *self.cache.store_mut();
         let lacks_kept_table = self.incoming().lacks_kept_table();
-        let (ids, budget) = (self.incoming().end_batch(store), store.memory_bytes_max());
+        let ids = self.incoming().end_batch(store);
+        let budget = store.memory_bytes_max();
         let bytes_max = match lacks_kept_table {
             true => u64::MAX,
             false => {

@@ -106,7 +106,8 @@ impl Host {
 
     /// Adds the next part for each node that has space for it. Returns whether there was any.
     pub(super) fn continue_large_writes(&self) -> bool {
-        let (mut inputs, core) = (Vec::new(), self.core.borrow());
+        let mut inputs = Vec::new();
+        let core = self.core.borrow();
         self.large_writes.borrow_mut().0.retain(|id, LargeWrite { parts, sent }| {
             let mut outbox = self.outbox.borrow_mut();
             sent.retain(|to, _| core.followers(*id).any(|node| node == *to));
@@ -116,7 +117,8 @@ impl Host {
                 let is_idle =
                     *round <= core.acknowledged(to) && outbox.backlog(to) < 4 * WINDOW_BYTES;
                 if has_space || is_idle {
-                    let (index, entries) = (*count as u32, &parts[*count]);
+                    let index = *count as u32;
+                    let entries = &parts[*count];
                     (*count, *round) = (*count + 1, core.round());
                     let is_last = *count == parts.len();
                     outbox.add_entry(

@@ -21,7 +21,8 @@ pub(super) fn encode_heartbeat(heartbeat: Heartbeat) -> Message {
 }
 
 pub(super) fn decode_heartbeat(heartbeat: wire::Heartbeat) -> Heartbeat {
-    let (run_id, sent_at) = (heartbeat.granted_run_id, Micros(heartbeat.granted_sent_us));
+    let run_id = heartbeat.granted_run_id;
+    let sent_at = Micros(heartbeat.granted_sent_us);
     Heartbeat {
         run_id: heartbeat.run_id,
         sent_at: Micros(heartbeat.sent_us),

@@ -64,7 +64,8 @@ impl Dispatcher {
         caller: &Caller,
     ) -> Reply {
         let id = calls[0].shard.keyspace;
-        let (start_us, mut age_us) = (now().0, u64::MAX);
+        let start_us = now().0;
+        let mut age_us = u64::MAX;
         let mut replies = self.call_in_batches(calls, caller).await;
         for reply in &mut replies {
             if let Reply::Array(pair) = reply

@@ -100,7 +100,8 @@ impl Executor {
         {
             return false;
         }
-        let (id, now) = (keyspace.shard_of(slot), now());
+        let id = keyspace.shard_of(slot);
+        let now = now();
         let Some(serving) = self.host.serving(id, true, now) else { return false };
         if serving.has_followers && keyspace.is_sync() || !keyspace.cache().set(slot, key, value) {
             return false;
@@ -182,7 +183,8 @@ impl Executor {
         origin: Option<&Origin>,
         now: Micros,
     ) -> Result<Executed, NotExecuted> {
-        let (is_write, cache) = (command.is_write(), keyspace.cache());
+        let is_write = command.is_write();
+        let cache = keyspace.cache();
         let serving = self.host.serving(id, is_write, now).ok_or(Unavailable)?;
         assert!(serving.epoch == keyspace.epoch_of(id.shard), "only the current epoch is served");
         check_unlocked(keyspace, command.keys())?;
@@ -266,7 +268,9 @@ impl Executor {
         transaction: &Transaction,
         origin: Option<&Origin>,
     ) -> Result<Executed, NotExecuted> {
-        let (now, cache, is_write) = (now(), keyspace.cache(), !transaction.only_reads());
+        let now = now();
+        let cache = keyspace.cache();
+        let is_write = !transaction.only_reads();
         let serving = self
             .host
             .serving(id, is_write, now)

@@ -36,7 +36,8 @@ pub(super) struct Proposer {
 
 impl Proposer {
     pub(super) fn new(host: &Rc<Host>, client: &Rc<GroupClient>) -> Rc<Proposer> {
-        let (host, client) = (Rc::clone(host), Rc::clone(client));
+        let host = Rc::clone(host);
+        let client = Rc::clone(client);
         Rc::new(Proposer { host, client, proposing_for: RefCell::default() })
     }
 

@@ -269,7 +269,8 @@ mod tests {
 
     #[test]
     fn a_long_reply_arrives_whole_and_large_ones_stay_within_the_limit() {
-        let (mut receipts, reply) = (Receipts::new(1), vec![7; BYTES_MAX / 4]);
+        let mut receipts = Receipts::new(1);
+        let reply = vec![7; BYTES_MAX / 4];
         for id in 1..=5 {
             for_each_entry(0, &origin(id, 1), &reply, |entry| apply(&mut receipts, entry));
         }
@@ -280,7 +281,8 @@ mod tests {
 
     #[test]
     fn settled_receipts_of_other_shards_make_room_first() {
-        let (mut receipts, reply) = (Receipts::new(6), vec![7; BYTES_MAX / 4]);
+        let mut receipts = Receipts::new(6);
+        let reply = vec![7; BYTES_MAX / 4];
         (1..=5).for_each(|id| receipts.add(id as u16, &origin(id, id), &reply));
         (6..=7).for_each(|id| receipts.add(0, &origin(id, 6), &[]));
         assert_eq!(receipts.find(0, &origin(6, 0)), Lookup::Executed(&[]));
@@ -288,7 +290,8 @@ mod tests {
 
     #[test]
     fn a_copy_never_takes_an_executed_write_for_a_new_one() {
-        let (mut receipts, mut copy) = (Receipts::new(1), Receipts::new(1));
+        let mut receipts = Receipts::new(1);
+        let mut copy = Receipts::new(1);
         (1..=10_000).for_each(|id| receipts.add(0, &origin(id, 1), &[]));
         receipts.copy(0, |entry| apply(&mut copy, entry));
         assert!((1..=10_000).all(|id| copy.find(0, &origin(id, 0)) != Lookup::NotExecuted));

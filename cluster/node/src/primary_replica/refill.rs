@@ -111,12 +111,14 @@ impl Host {
         to: ReplicaId,
         next: Option<(u16, Rank)>,
     ) -> Option<(u16, Rank)> {
-        let (store, slots) = (keyspace.cache().store(), keyspace.slots_of(id.shard));
+        let store = keyspace.cache().store();
+        let slots = keyspace.slots_of(id.shard);
         if store.is_empty() {
             return None;
         }
         let (first_slot, mut first_rank) = next.unwrap_or((slots.start, Rank::default()));
-        let (mut is_step_over, mut table_count) = (false, 0);
+        let mut is_step_over = false;
+        let mut table_count = 0;
         for slot in first_slot..slots.end {
             let first_rank = std::mem::take(&mut first_rank);
             if store.len_in(slot) == 0 {

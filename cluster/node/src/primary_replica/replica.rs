@@ -34,7 +34,8 @@ pub(super) fn on_batch(host: &Host, from: ReplicaId, batch: wire::Batch, map_epo
         Entry::Put { key, .. } | Entry::Delete { key } | Entry::Touch { key } => Some((id, key)),
         _ => None,
     }));
-    let (keyspaces, mut with_tables) = (host.keyspaces.borrow(), BTreeMap::new());
+    let keyspaces = host.keyspaces.borrow();
+    let mut with_tables = BTreeMap::new();
     for (id, entry) in Entries::new(&entries).flatten() {
         if let Some(keyspace) = keyspaces.get(&KeyspaceId(id)) {
             if matches!(entry, Entry::Table { .. } | Entry::Part { .. }) {

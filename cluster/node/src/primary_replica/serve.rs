@@ -94,7 +94,8 @@ impl Server {
 
     /// A long request cannot wait here, because later ones would overtake it. So its retry is delayed.
     fn refuse_in_turn(&self, RequestId { from, id }: RequestId) {
-        let (host, turn) = (Rc::clone(&self.host), self.host.context.long_work().wait());
+        let host = Rc::clone(&self.host);
+        let turn = self.host.context.long_work().wait();
         drop(runtime::spawn(async move {
             let _turn = runtime::timeout(host.context.config().request_timeout / 4, turn).await;
             host.replies.refuse(from, id);

@@ -100,7 +100,8 @@ impl Host {
         keys: impl IntoIterator<Item = &'a [u8]>,
         version_before: u64,
     ) {
-        let (store, round) = (keyspace.cache().store(), self.core.borrow().round());
+        let store = keyspace.cache().store();
+        let round = self.core.borrow().round();
         let write_count = keyspace.cache().last_version() - version_before;
         // The store keeps 32 bits of a version. Taking an old key for a new one does no harm.
         let is_new = |version: u64| {

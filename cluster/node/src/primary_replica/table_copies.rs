@@ -65,7 +65,8 @@ impl TableCopies {
 impl Host {
     pub(super) fn on_missing_tables(&self, from: ReplicaId, missing: &MissingTables) {
         let Some(keyspace) = self.keyspace(KeyspaceId(missing.keyspace as u16)) else { return };
-        let (store, mut copies) = (keyspace.cache().store(), self.table_copies.borrow_mut());
+        let store = keyspace.cache().store();
+        let mut copies = self.table_copies.borrow_mut();
         for &id in &missing.ids {
             let Some((table, key)) = find(&store, id) else { continue };
             let slot = slots::slot(key);

@@ -60,11 +60,9 @@ impl Dispatcher {
         } else if !transaction.watches.is_empty() && !self.coordinates() {
             return refuse(": run `evenkeel cluster upgrade` to allow that with WATCH");
         }
-        let (this, entry, caller) = (
-            Rc::clone(self),
-            order.enter(Kind::Write, Slots::from_iter(slots)),
-            Caller::new(order).queued(),
-        );
+        let this = Rc::clone(self);
+        let entry = order.enter(Kind::Write, Slots::from_iter(slots));
+        let caller = Caller::new(order).queued();
         Ok(Execution::Pending(Box::pin(async move {
             let _permit = entry.permit().await;
             if !this.coordinates() {

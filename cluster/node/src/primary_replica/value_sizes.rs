@@ -82,7 +82,8 @@ impl ValueSizes {
     }
 
     pub(super) fn update(&self, host: &Host, now: Micros) {
-        let (core, mut by_node) = (host.core.borrow(), self.by_node.borrow_mut());
+        let core = host.core.borrow();
+        let mut by_node = self.by_node.borrow_mut();
         by_node.retain(|node, _| core.is_heard(*node, now));
         let mut peers = core
             .map()

@@ -22,7 +22,8 @@ impl Dispatcher {
         wanted: usize,
         order: &PipelineOrder,
     ) -> Option<usize> {
-        let (keyspace, written) = (self.host.keyspace(id)?, order.written_shards().of(id));
+        let keyspace = self.host.keyspace(id)?;
+        let written = order.written_shards().of(id);
         let ask =
             |shard| ShardWork { shard, work: Work::AwaitCommit, is_repeatable: true, slot: None };
         let asynchronous = written.iter().filter(|(_, epoch)| keyspace.may_be_async_at(*epoch));
@@ -59,7 +60,8 @@ impl Dispatcher {
         id: KeyspaceId,
         is_counted: impl Fn(u16) -> bool,
     ) -> usize {
-        let (core, now) = (self.host.core.borrow(), now());
+        let core = self.host.core.borrow();
+        let now = now();
         // A primary with a newer map may have committed a write without a replica.
         let is_current =
             core.has_lease(now) && self.remote.newest_map_epoch() <= core.map().epoch();

@@ -72,7 +72,8 @@ impl Executor {
 
     /// Executes the requests whose keys have become free.
     pub(super) fn resume_waiting(&self, keyspace: &Keyspace) {
-        let (queue, replies) = (keyspace.locks().take_queue(), &self.host.replies);
+        let queue = keyspace.locks().take_queue();
+        let replies = &self.host.replies;
         for waiting in queue {
             if waiting.keys.iter().any(|key| keyspace.locks().blocks_id(*key)) {
                 keyspace.locks().enqueue(waiting);

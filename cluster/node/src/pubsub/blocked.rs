@@ -119,7 +119,8 @@ impl Broker {
 
     /// Returns whether a blocked client of this node may be about to change a key.
     pub fn is_being_popped(&self, keyspace: u8, key: &[u8]) -> bool {
-        let (woken, waiters) = (self.blocked.woken.borrow(), self.blocked.waiters.borrow());
+        let woken = self.blocked.woken.borrow();
+        let waiters = self.blocked.waiters.borrow();
         let mut targets = woken.iter().filter_map(|id| waiters[id].targets.get());
         targets.any(|(number, keys)| *number == keyspace && keys.iter().any(|it| it == key))
     }
@@ -166,7 +167,8 @@ impl Broker {
 
     /// Handles a write on this node that may have given a key elements.
     pub(super) fn announce_elements(&self, keyspace: u8, key: &[u8]) {
-        let (name, mut frame) = (name_of(keyspace, key), Frame::default());
+        let name = name_of(keyspace, key);
+        let mut frame = Frame::default();
         for (to, stream) in &mut *self.streams.borrow_mut() {
             if stream.table().count(Kind::Elements, &name) != 0 {
                 frame.publication = Some(Publication::new(Kind::Elements, &name, &[]));

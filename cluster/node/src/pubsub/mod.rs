@@ -464,7 +464,8 @@ impl Broker {
     }
 
     fn change_table(&self, kind: Kind, names: &[&[u8]], amount: i64) {
-        let (mut table, mut frame) = (self.table.borrow_mut(), ping());
+        let mut table = self.table.borrow_mut();
+        let mut frame = ping();
         for name in names {
             let new = Subscription::new(
                 kind,
@@ -542,7 +543,8 @@ impl Broker {
 
     /// Visits the tables that this node's replies cover. A cluster client asks every node itself.
     fn fold_tables<T>(&self, first: T, add: impl Fn(T, &Table) -> T) -> T {
-        let (own, streams) = (add(first, &self.table.borrow()), self.streams.borrow());
+        let own = add(first, &self.table.borrow());
+        let streams = self.streams.borrow();
         streams.values().filter(|_| !self.redirects()).map(Stream::table).fold(own, add)
     }
 

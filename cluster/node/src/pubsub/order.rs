@@ -151,7 +151,8 @@ impl Broker {
     fn update_ticket<T>(&self, id: u64, change: impl FnOnce(&mut Entry) -> T) -> T {
         let mut state = self.order.0.borrow_mut();
         let entry = state.tickets.get_mut(&id).expect("a ticket outlasts its transaction");
-        let (result, waiting) = (change(entry), std::mem::take(&mut entry.waiting));
+        let result = change(entry);
+        let waiting = std::mem::take(&mut entry.waiting);
         drop(state);
         waiting.into_iter().for_each(|it| self.resume_query(it));
         result
@@ -190,15 +191,14 @@ impl Entry {
 impl Ticket {
     /// Waits until a transaction that was committed with this time may publish.
     pub async fn wait_for_turn(&self, time_us: u64) {
-        let (broker, (sender, replies), mut frame) =
-            (&self.broker, oneshot::channel(), Frame::default());
+        let broker = &self.broker;
+        let (sender, replies) = oneshot::channel();
+        let mut frame = Frame::default();
         let is_asked = |node: &ReplicaId| {
             broker.reaches(*node) && !PlantedBug::MessagesNotOrdered.is_planted()
         };
-        let (me, peers) = (
-            broker.context.replica(),
-            Vec::from_iter(broker.streams.borrow().keys().copied().filter(is_asked)),
-        );
+        let me = broker.context.replica();
+        let peers = Vec::from_iter(broker.streams.borrow().keys().copied().filter(is_asked));
         let query = broker.update_ticket(self.id, |entry| {
             (entry.query.time_us, entry.awaited) =
                 (time_us.max(1), Some(([&peers[..], &[me]].concat(), sender)));
@@ -219,7 +219,8 @@ impl Ticket {
 
 impl Drop for Ticket {
     fn drop(&mut self) {
-        let (broker, mut pings) = (&self.broker, Vec::new());
+        let broker = &self.broker;
+        let mut pings = Vec::new();
         if broker.order.0.borrow().tickets[&self.id].query.time_us != 0 {
             for (to, stream) in
                 broker.streams.borrow_mut().iter_mut().filter(|it| it.1.has_messages_in_flight())

@@ -49,15 +49,16 @@ impl Table {
     }
 
     pub(super) fn count_receivers(&self, publication: &Publication) -> u64 {
-        let (kind, channel) = (publication.kind(), &publication.channel);
+        let kind = publication.kind();
+        let channel = &publication.channel;
         let patterns = self.entries(Kind::Pattern).take_while(|_| kind == Kind::Channel);
         let matching = patterns.filter(|(pattern, _)| glob::matches(pattern, channel));
         matching.fold(self.count(kind, channel), |sum, (_, count)| sum.saturating_add(*count))
     }
 
     pub(super) fn set(&mut self, new: &Subscription) {
-        let (names, size) =
-            (self.counts.entry(new.kind()).or_default(), NAME_OVERHEAD + new.name.len());
+        let names = self.counts.entry(new.kind()).or_default();
+        let size = NAME_OVERHEAD + new.name.len();
         if new.kind() == Kind::QuietSlots {
             self.size -= names.pop_first().map_or(0, |(name, _)| NAME_OVERHEAD + name.len());
         }

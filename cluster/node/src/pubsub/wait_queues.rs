@@ -164,8 +164,8 @@ impl WaitQueues {
             (it.is_due, it.is_being_read) =
                 (false, !it.waiting.is_empty() || !it.queries.is_empty());
             let name = it.name.clone().filter(|_| it.is_being_read)?;
-            let (needs_count, queries) =
-                (1 < it.waiting.len() || it.reserved != 0, std::mem::take(&mut it.queries));
+            let needs_count = 1 < it.waiting.len() || it.reserved != 0;
+            let queries = std::mem::take(&mut it.queries);
             Some(LengthRead { name, needs_count, queue, reserved: it.reserved, queries })
         });
         reads.collect()
@@ -247,7 +247,8 @@ impl WaitQueues {
                 queues.insert(priority, number);
             }
         }
-        let (count, status) = (query.count.max(1).into(), Status::default());
+        let count = query.count.max(1).into();
+        let status = Status::default();
         Client {
             arrival_us,
             until_us: 0,

@@ -33,7 +33,8 @@ mod tests {
 
     #[test]
     fn the_backoff_doubles_with_each_long_fault_and_is_forgotten_after_a_day() {
-        let (mut backoff, mut now) = (StorageBackoff::default(), 0);
+        let mut backoff = StorageBackoff::default();
+        let mut now = 0;
         let day = BACKOFF_US_MAX + 1;
         for (pause, fault, wanted) in
             [(0, 10, 0), (0, 10, 20), (0, 9, 0), (0, 50, 40), (day, 10, 0)]

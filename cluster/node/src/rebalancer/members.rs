@@ -53,7 +53,8 @@ impl MemberTimers {
     ) {
         let elapsed_us = now_us - self.now_us;
         (self.now_us, self.delay_us) = (now_us, map.catalog().rebalancing().delay_ms * 1_000);
-        let (previous, mut running) = (std::mem::take(&mut self.outages), Vec::new());
+        let previous = std::mem::take(&mut self.outages);
+        let mut running = Vec::new();
         observed.members.clear();
         for node in map.nodes().iter().map(|node| node.replica) {
             let state = state_of(node);

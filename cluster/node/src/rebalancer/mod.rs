@@ -132,7 +132,8 @@ impl Rebalancer {
     /// Asks only for the voters that are not known to be those in the map, so that a cluster at rest
     /// gets no requests.
     async fn observe_groups(&self, observed: &mut Observed) {
-        let (mut known, mut unknown) = (std::mem::take(&mut observed.groups), Vec::new());
+        let mut known = std::mem::take(&mut observed.groups);
+        let mut unknown = Vec::new();
         for number in self.placement.consensus_keyspaces().into_iter().flat_map(|it| it.groups()) {
             let Some((id, leader)) = shard_of(number).zip(self.leaders.leader_of(number)) else {
                 continue;

@@ -59,7 +59,8 @@ fn explain(
             false => (Moving, format!("restoring the replicas of {}", names(map, &lost))),
         }
     } else if let Some(us) = awaited.iter().map(|node| timers.remaining_us(*node)).min() {
-        let (awaited, seconds) = (names(map, &awaited), us.div_ceil(1_000_000));
+        let awaited = names(map, &awaited);
+        let seconds = us.div_ceil(1_000_000);
         (
             Waiting,
             format!(

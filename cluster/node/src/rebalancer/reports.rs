@@ -146,13 +146,15 @@ impl RebalancerReports {
     }
 
     fn own_readiness(&self, backoff: &mut StorageBackoff) -> Readiness {
-        let (mut status, mut readiness) = (NodeStatus::default(), Readiness::default());
+        let mut status = NodeStatus::default();
+        let mut readiness = Readiness::default();
         self.storage.report(&mut status);
         let limit = self.storage.engine().size_max();
         // A cache on disk makes room for new replicas.
         let kept_bytes = status.log_live_bytes - self.storage.cached_bytes();
         readiness.is_full = limit != 0 && limit / 100 * LIVE_PERCENT_MAX < kept_bytes;
-        let (map, has_fault) = (self.placement.map(), self.health.has_storage_fault());
+        let map = self.placement.map();
+        let has_fault = self.health.has_storage_fault();
         readiness.is_full |=
             backoff.update(now().0, map.catalog().rebalancing().delay_ms * 1_000, has_fault);
         let lacks_link = |it| self.placement.is_alive(it) && !self.placement.is_responsive(it);

@@ -140,7 +140,8 @@ impl Export {
         stores.insert(DEFAULT_ID.into(), (Shards::of_default(shard_count), store));
         corrupt.extend(groups.keys().filter(|number| groups[number].has_damaged_page(&damaged)));
         let rebuilt = rebuild::scan(&mut log, corrupt).await;
-        let (identity, epoch) = (log.identity().clone(), map.as_ref().map(PlacementMap::epoch));
+        let identity = log.identity().clone();
+        let epoch = map.as_ref().map(PlacementMap::epoch);
         let report = LogReport { identity, shard_count, epoch, damaged, skipped_record };
         Ok(Export {
             log,

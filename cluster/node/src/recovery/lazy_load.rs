@@ -92,7 +92,8 @@ impl Loader {
 
     /// If `drives_engine` is set, the engine's task is not running yet, so reads must poll it.
     async fn load_shards(&self, drives_engine: bool) {
-        let (count, started_us) = (self.storage.loading().count(), runtime::clock::monotonic_us());
+        let count = self.storage.loading().count();
+        let started_us = runtime::clock::monotonic_us();
         while let Some(number) = self.storage.loading().next() {
             if !self.pending_shards.pages_to_read(number).is_empty() {
                 match drives_engine {
@@ -241,7 +242,8 @@ impl PendingShards {
             .get_mut(&number)?
             .load_step(store, cached_locations_max)
             .unwrap_or_else(|location| {
-                let (segment, offset) = (location.segment, location.offset);
+                let segment = location.segment;
+                let offset = location.offset;
                 runtime::process::give_up_with(NodeError::Foreign { segment, offset })
             });
         if has_more {

@@ -326,7 +326,9 @@ impl<'a> Recovery<'a> {
         let group = self.groups.entry(stream).or_default();
         let Some(assembled) = group.checkpoint.add(index, count, part)? else { return Some(()) };
         let state = CheckpointState::decode(&assembled)?;
-        let (has_checkpoint, promised, machine) = (true, state.promised, state.machine);
+        let has_checkpoint = true;
+        let promised = state.promised;
+        let machine = state.machine;
         self.waiting_bytes -= group.waiting_bytes;
         *group = RecoveredGroup { machine, has_checkpoint, promised, ..RecoveredGroup::default() };
         let applied = group.machine.applied;

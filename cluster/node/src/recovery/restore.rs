@@ -23,8 +23,8 @@ pub(crate) fn restore_groups(
     recovered: &mut BTreeMap<u32, RecoveredGroup>,
 ) -> Vec<Group> {
     let restore = |number| {
-        let (voters, unapplied_bytes) =
-            (placement.first_voters(number), storage.unapplied_counter());
+        let voters = placement.first_voters(number);
+        let unapplied_bytes = storage.unapplied_counter();
         let state = if number == PLACEMENT_GROUP { recovered.remove(&number) } else { None };
         match recovered.contains_key(&number) {
             true => Group::placeholder(

@@ -165,7 +165,8 @@ impl Evaluator {
         let view = view
             .with_chunking(self.chunking(group, bounds.is_some()))
             .at(now_ms, group.machine.time_ms);
-        let (store, slots) = (&*store, self.context.slots_of(group.number));
+        let store = &*store;
+        let slots = self.context.slots_of(group.number);
         let time_mapping = group.time_mapping(now_ms, now);
         let mut draft = Draft {
             store,
@@ -194,7 +195,8 @@ impl Evaluator {
         view.check()?;
         draft.move_chunks_ahead(group);
         let may_pop = view.saw_collection() || draft.has_popped;
-        let (reply, mut conditions) = (reply?, draft.conditions);
+        let reply = reply?;
+        let mut conditions = draft.conditions;
         // Keep the first condition on each key. Watches were added in reverse, so the last watch of
         // a key wins.
         conditions.sort_by(|(one, _), (other, _)| one.cmp(other));
@@ -395,10 +397,12 @@ impl Draft<'_> {
 
     /// Evaluates one command.
     fn run(&mut self, owned: &OwnedInvocation, view: &GroupView<'_>) -> Result<Reply, Missing> {
-        let (command, mapping) = (owned.borrowed(), self.time_mapping);
+        let command = owned.borrowed();
+        let mapping = self.time_mapping;
         if let Some(command) = command.over_all_keys() {
             let time_ms = view.scan_time_ms(&self.slots);
-            let (slots, random) = (self.slots.clone(), self.fetched.random);
+            let slots = self.slots.clone();
+            let random = self.fetched.random;
             let (reply, scan_writes) =
                 key_scan::evaluate(command, self.store, slots, time_ms, random)?;
             self.writes.extend(scan_writes);

@@ -122,7 +122,8 @@ impl Expiry {
         let Some((earliest_ms, latest_ms)) = led().min().zip(led().max()) else { return false };
         if self.quota.is_out_of_space() {
             // The keys stay, but must leave the caches of clients.
-            let (feed, store) = (self.groups.feed(), self.storage.stores().get(shards.store()));
+            let feed = self.groups.feed();
+            let store = self.storage.stores().get(shards.store());
             if feed.is_wanted() && store.due(Due::default(), latest_ms).next().is_some() {
                 feed.report_in_group(shards.groups().start, &[Change::of_all_keys()]);
             }
@@ -182,7 +183,8 @@ impl Expiry {
             if times_ms[(number - shards.groups().start) as usize] < Some(due.time_ms()) {
                 continue; // Led by another node, or not expired by this shard's time.
             }
-            let (batch, group) = (scan.expired.entry(number).or_default(), self.groups.get(number));
+            let batch = scan.expired.entry(number).or_default();
+            let group = self.groups.get(number);
             // An entry in flight may already delete the same keys.
             let is_locked = || group.unmet(Need::Write(due.slot())).is_some();
             if !batch.is_full && !is_deleting(&group) && !is_locked() {

@@ -232,7 +232,8 @@ impl ValueFetcher {
             }
             for read in reads {
                 for (lost, value) in read.values().await {
-                    let (key, version) = (Bytes::copy_from_slice(&lost.key), lost.version);
+                    let key = Bytes::copy_from_slice(&lost.key);
+                    let version = lost.version;
                     let value = match value {
                         Some(value) => value,
                         // Boxed, so that this rare path does not enlarge every request's future.
@@ -275,7 +276,8 @@ impl ValueFetcher {
     /// Returns where the log has the key's value. `None` if the value is in memory, or the key is
     /// absent or spilled.
     fn locate(&self, number: u32, key: &[u8]) -> Option<Lost> {
-        let (slot, store) = (slots::slot(key), self.storage.store_of(number));
+        let slot = slots::slot(key);
+        let store = self.storage.store_of(number);
         let found = store.peek_unspilled(slot, key)?;
         let Value::Log(location, index) = found.value else { return None };
         Some(Lost { slot, key: key.into(), version: found.version, home: (location, index) })

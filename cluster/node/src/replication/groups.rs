@@ -94,7 +94,8 @@ impl Groups {
         feed: &Rc<ChangeFeed>,
         groups: Vec<Group>,
     ) -> Rc<Groups> {
-        let (mut built_in, others) = (Vec::new(), CellMap::new(2 * SHARD_TOTAL_MAX));
+        let mut built_in = Vec::new();
+        let others = CellMap::new(2 * SHARD_TOTAL_MAX);
         for group in groups {
             let group = Group { majority_clock: Rc::clone(context.clock()), ..group };
             match keyspace_of(group.number) {
@@ -168,7 +169,8 @@ impl Groups {
 
     fn closed(&self) -> &RefCell<Group> {
         self.closed.get_or_init(|| {
-            let (number, voters) = (u32::MAX, Configuration::new(vec![ReplicaId(0)]));
+            let number = u32::MAX;
+            let voters = Configuration::new(vec![ReplicaId(0)]);
             let core = build_core(number, &self.context, voters, 0, None);
             RefCell::new(Group::placeholder(number, core, Rc::default()))
         })
@@ -176,7 +178,8 @@ impl Groups {
 
     /// Replaces the placeholder of a group.
     pub(crate) fn replace(&self, group: Group) {
-        let (number, majority_clock) = (group.number, Rc::clone(self.context.clock()));
+        let number = group.number;
+        let majority_clock = Rc::clone(self.context.clock());
         *self.get_mut(number) = Group { majority_clock, ..group };
     }
 

@@ -58,7 +58,8 @@ impl Group {
 
     /// See `Request::quiet_ms`.
     pub(super) fn is_quiet_for(&self, request: &Request) -> bool {
-        let (count, last) = (self.machine.transactions.commit_count(), &self.last_commit);
+        let count = self.machine.transactions.commit_count();
+        let last = &self.last_commit;
         request.quiet_ms == 0
             || count == 0
             || count == last.count && last.seen_us + u64::from(request.quiet_ms) * 1000 < now().0

@@ -87,7 +87,8 @@ impl PaxosKeyspaces {
     /// Returns the record with which a checkpoint begins. It lists the keyspaces that the checkpoint
     /// must cover, apart from `default`.
     pub(crate) fn checkpoint_record(&self) -> KeyspacesRecord {
-        let (map, open) = (self.placement.map(), self.context.keyspaces());
+        let map = self.placement.map();
+        let open = self.context.keyspaces();
         let entries = open.iter().filter_map(|shards| map.catalog().get(shards.keyspace));
         let keyspaces = entries.flat_map(|entry| OpenedKeyspace::of(entry, Start::Checkpoint));
         KeyspacesRecord {
@@ -150,8 +151,10 @@ impl PaxosKeyspaces {
     /// Builds an empty group. Its core starts as after a restart, because an earlier process may
     /// have granted a lease before its record of the keyspace was durable.
     fn new_group(&self, number: u32, start: Start) -> Group {
-        let (replica, voters) = (self.context.replica(), self.placement.first_voters(number));
-        let (applied, promised) = (LogIndex(0), Default::default());
+        let replica = self.context.replica();
+        let voters = self.placement.first_voters(number);
+        let applied = LogIndex(0);
+        let promised = Default::default();
         observe(replica, number, || Fact::Voters { slot: applied, voters: voters.clone() });
         let recovered = Recovered {
             hard_state: HardState { promised },

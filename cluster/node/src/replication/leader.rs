@@ -399,7 +399,8 @@ impl Leader {
 
     /// Builds the reply to `Task::ReadIndex`: this leader's ballot, applied index and time.
     pub(crate) fn progress_reply(&self, group: &Group) -> Reply {
-        let (ballot, applied) = (group.term.ballot, group.machine.applied);
+        let ballot = group.term.ballot;
+        let applied = group.machine.applied;
         ReadIndex { ballot, commit: applied, time_ms: group.time_ms() }.encode()
     }
 
@@ -475,7 +476,8 @@ impl Leader {
                     group.proposals.mark_speculative(index);
                 }
                 if group.machine.applied < index && group.is_leader() {
-                    let (has_writes, recipient) = (!writes.is_empty(), Recipient::None);
+                    let has_writes = !writes.is_empty();
+                    let recipient = Recipient::None;
                     let changes = changes.into();
                     let waiter = Waiter { payload, reply, has_writes, changes, recipient };
                     group.proposals.add(index, writes, waiter);
@@ -590,8 +592,8 @@ impl Leader {
     /// Checks the disk and memory quotas. Returns the refusal if these writes cannot be proposed
     /// now.
     fn check_quota(&self, request: &Request, evaluated: &Evaluated) -> Option<Attempt<LogIndex>> {
-        let (writes, event) =
-            (&evaluated.writes, evaluated.record.as_ref().and_then(|it| it.event.as_ref()));
+        let writes = &evaluated.writes;
+        let event = evaluated.record.as_ref().and_then(|it| it.event.as_ref());
         let is_reply_only = writes.is_empty() && event.is_none();
         if is_reply_only && self.quota.is_out_of_space() {
             // The entry would hold only a reply, whose size depends on what was read. Wait instead:

@@ -184,11 +184,11 @@ impl Sweeper {
     /// Proposes one entry, and starts a collector if there is none.
     fn sweep_orphans(&self, group: &mut Group, progress: &mut Progress) -> Option<Missing> {
         let store = self.storage.store_of(group.number);
-        let (owners, fetched) = (
-            self.next_owners(group.number, &store, progress),
-            std::mem::take(&mut progress.fetched),
-        );
-        let (mut orphans, mut on_disk, mut collectors) = (Vec::new(), Vec::new(), Vec::new());
+        let owners = self.next_owners(group.number, &store, progress);
+        let fetched = std::mem::take(&mut progress.fetched);
+        let mut orphans = Vec::new();
+        let mut on_disk = Vec::new();
+        let mut collectors = Vec::new();
         let decoded = Vec::from_iter(
             owners.iter().filter_map(|key| decode_owner(key).map(|(root, id)| (key, root, id))),
         );
@@ -233,7 +233,8 @@ impl Sweeper {
         store: &Store,
         Progress { cursor, .. }: &Progress,
     ) -> Vec<Bytes> {
-        let (mut owners, all) = (Vec::new(), self.context.slots_of(number));
+        let mut owners = Vec::new();
+        let all = self.context.slots_of(number);
         for slot in store
             .slots_with_orphans(cursor.as_deref().map_or(all.start, slots::slot)..all.end)
             .take(OWNER_COUNT_MAX)
@@ -282,7 +283,8 @@ fn values(keys: Vec<Bytes>) -> Option<Missing> {
 }
 
 fn has_chunks(store: &Store, root: &[u8], id: u64) -> bool {
-    let (prefix, mut is_found) = (chunks_of(root, id), false);
+    let prefix = chunks_of(root, id);
+    let mut is_found = false;
     walk(store, &prefix, |key| {
         is_found = key.starts_with(&prefix);
         false
@@ -291,7 +293,8 @@ fn has_chunks(store: &Store, root: &[u8], id: u64) -> bool {
 }
 
 fn deletes(store: &Store, orphans: &[Owner<'_>]) -> Vec<Write> {
-    let (mut writes, mut size) = (Vec::new(), 0);
+    let mut writes = Vec::new();
+    let mut size = 0;
     let size_max =
         if buggify_at(BuggifyPoint::KeyByKey, "sweeper-keys") { 256 } else { KEYS_SIZE_MAX };
     let mut delete = |key: &[u8]| {

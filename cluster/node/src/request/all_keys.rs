@@ -80,7 +80,9 @@ async fn scan_page(shards: &impl ShardReader, command: &OwnedInvocation) -> Repl
         unreachable!("the command is `SCAN`")
     };
     let Some(first) = shards.shard_at(cursor) else { return invalid_cursor() };
-    let (mut keys, mut size, mut read_count) = (Vec::new(), 0, 0);
+    let mut keys = Vec::new();
+    let mut size = 0;
+    let mut read_count = 0;
     let mut continuation = None;
     for shard in first..shards.shard_count() {
         let command_here = continuation.as_ref().unwrap_or(command);

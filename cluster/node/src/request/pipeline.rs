@@ -496,8 +496,8 @@ impl State {
 
     fn admit_first_waiters(&mut self, state: &Rc<RefCell<State>>) {
         while let Some(first) = self.queue.front() {
-            let (is_cancelled, phase) =
-                (first.sender.is_closed(), Phase::of(first.kind, &first.slots));
+            let is_cancelled = first.sender.is_closed();
+            let phase = Phase::of(first.kind, &first.slots);
             if !is_cancelled && !self.may_join(phase) {
                 return;
             }

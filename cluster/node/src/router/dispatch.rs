@@ -240,7 +240,8 @@ impl Router {
         for key in keys {
             let request =
                 Request::new(shards.group_of(slots::slot(key)), Task::Versions(vec![key.clone()]));
-            let (job, caller) = (Job::of(shards, request), Caller::new(order));
+            let job = Job::of(shards, request);
+            let caller = Caller::new(order);
             let reply = match self.begin(job, Kind::Read, Slots::None, caller) {
                 Execution::Done(reply) => reply,
                 Execution::Pending(reply) => reply.await,
@@ -287,7 +288,8 @@ impl Router {
                 Ok(Job::InRanges(shards, Task::Command(owned())))
             }
             _ => {
-                let (mode, shard_of) = (self.context.config().mode, |slot| shards.group_of(slot));
+                let mode = self.context.config().mode;
+                let shard_of = |slot| shards.group_of(slot);
                 let division;
                 (*slots, division) = split::divide(command, mode, || self.coordinates(), shard_of)?;
                 Ok(match division {
@@ -358,7 +360,8 @@ impl Router {
         }
         // The copy is for a retry, which can only be needed if earlier reads are running.
         let mut retry_job = permit.has_earlier_reads().then(|| job.clone());
-        let (mut job, routing) = (job, self.routing_version());
+        let mut job = job;
+        let routing = self.routing_version();
         loop {
             let parts = Rc::new(PartIntervals::default());
             let caller = Caller { parts: Some(Rc::clone(&parts)), ..caller.clone() };

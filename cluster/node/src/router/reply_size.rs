@@ -72,7 +72,8 @@ impl ReplySizes {
 
     /// Like `value_size`, for this many elements of a collection that may have chunks.
     fn elements_size(&self, shards: Shards, key: &[u8], count: usize) -> Option<usize> {
-        let (store, slot) = (self.storage.stores().get(shards.store()), slots::slot(key));
+        let store = self.storage.stores().get(shards.store());
+        let slot = slots::slot(key);
         if !store.value_type(slot, key).has_chunks() {
             return self.stored_size(shards, key);
         }

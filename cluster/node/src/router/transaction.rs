@@ -36,7 +36,8 @@ pub(crate) fn split(
     statements: Vec<Statement>,
     shard_of: impl Fn(&[u8]) -> u32,
 ) -> Result<(Parts, Layout), Reply> {
-    let (mut by_shard, mut layout) = (Parts::new(), Vec::with_capacity(statements.len()));
+    let mut by_shard = Parts::new();
+    let mut layout = Vec::with_capacity(statements.len());
     let first = statements.iter().flat_map(Statement::keys).next().map(&shard_of);
     for statement in statements {
         let mut shards = Vec::from_iter(statement.keys().map(&shard_of));

@@ -49,7 +49,9 @@ impl Node {
 
     /// Runs the periodic tasks until the log is closed.
     async fn run_periodic_tasks(self: Rc<Node>) {
-        let (mut cursor, mut has_more, mut leaders) = (ExpiryCursor::default(), false, 0);
+        let mut cursor = ExpiryCursor::default();
+        let mut has_more = false;
+        let mut leaders = 0;
         loop {
             if !has_more {
                 runtime::next_tick(TASK_INTERVAL).await;

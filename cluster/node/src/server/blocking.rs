@@ -72,7 +72,8 @@ impl Node {
 
 impl Blocked<'_> {
     async fn run(&self) -> Step {
-        let (command, mut is_first) = (self.with_ids().await?, true);
+        let command = self.with_ids().await?;
+        let mut is_first = true;
         if self.starts_without_grant() {
             self.try_all(&command).await?;
             is_first = false;
@@ -87,7 +88,8 @@ impl Blocked<'_> {
                 .broker
                 .enqueue(self.waiter, (self.keyspace, self.pop), &nodes)
                 .map_err(Reply::Error)?;
-            let (mut is_granted, mut pause) = (false, Duration::ZERO);
+            let mut is_granted = false;
+            let mut pause = Duration::ZERO;
             loop {
                 let is_last = self.deadline_us <= now().0;
                 if !is_granted || self.pop.wanted == Wanted::Entry {
@@ -120,7 +122,8 @@ impl Blocked<'_> {
 
     /// Such a command does not compete, or may be refused even if its keys are empty.
     fn starts_without_grant(&self) -> bool {
-        let (context, pop) = (&self.node.context, self.pop);
+        let context = &self.node.context;
+        let pop = self.pop;
         pop.wanted.kind() == Kind::Stream && pop.reads_history()
             || !context.supports(Feature::WaitQueues)
             || context.config().mode == ClusterMode::Redirect && pop.spans_slots()
@@ -179,7 +182,8 @@ impl Blocked<'_> {
 
     /// Queries until the keys before the granted one were empty after that grant. Before a timeout, all must be.
     async fn settle(&self, place: &Place<'_>, is_last: bool) -> Step<Status> {
-        let (mut confirmed, mut pause) = (None, Duration::from_millis(1));
+        let mut confirmed = None;
+        let mut pause = Duration::from_millis(1);
         loop {
             let status @ Status { granted, contended, .. } = self.waiter.status();
             if granted == Some(0) || granted.or(confirmed).is_none() && !is_last {
@@ -226,7 +230,8 @@ impl Blocked<'_> {
 
     /// Fixes the meaning of `$`, so that no entry between two attempts is missed.
     async fn with_ids(&self) -> Step<OwnedInvocation> {
-        let (command, mut arguments) = (&self.pop.command, self.pop.command.arguments().to_vec());
+        let command = &self.pop.command;
+        let mut arguments = self.pop.command.arguments().to_vec();
         for (at, query) in self.pop.open_ids().filter(|_| self.pop.wanted == Wanted::Entry) {
             arguments[at] = match self.execute(&query, self.order).await {
                 Reply::Bulk(id) => id,
@@ -244,7 +249,8 @@ impl Blocked<'_> {
 
     /// Repeats an `XREAD`. As in Redis, it waits until its key is a stream again.
     async fn read(&self, command: &OwnedInvocation) -> Step {
-        let (order, limit) = (PipelineOrder::default(), self.time_left() + self.query_timeout());
+        let order = PipelineOrder::default();
+        let limit = self.time_left() + self.query_timeout();
         let limit = limit.min(self.node.context.config().request_timeout);
         let lasts = |it: ErrorKind| !it.is_transient() && it != ErrorKind::WrongType;
         match runtime::timeout(limit, self.execute(command, &order)).await {

@@ -130,7 +130,8 @@ impl Node {
 
     /// Refuses a command that could reach a leader which does not know it.
     fn version_refusal(&self, keyspace: u8, command: &Invocation<'_>) -> Option<Reply> {
-        let (row, version_min) = (command.row, command.version_min());
+        let row = command.row;
+        let version_min = command.version_min();
         if row.kind.is_some()
             && let Some(refusal) = self.collections_refusal()
         {
@@ -509,7 +510,8 @@ impl Node {
     fn flush_all(self: &Rc<Node>, command: &Invocation<'_>, order: &PipelineOrder) -> Execution {
         self.record_memory_usage();
         let durable = self.router.execute(self.context.default_shards(), command, order);
-        let (this, order) = (Rc::clone(self), order.clone());
+        let this = Rc::clone(self);
+        let order = order.clone();
         Execution::Pending(Box::pin(async move {
             let reply = Execution::from(durable).reply().await;
             let reply =

@@ -61,10 +61,12 @@ impl Node {
         let has_time =
             || runtime::clock::monotonic_us() - start_us < 2 * BUSY_PAUSE.as_micros() as u64;
         for key in due {
-            let (retry_ms, order) = (now_ms + RETRY_MS, PipelineOrder::new());
+            let retry_ms = now_ms + RETRY_MS;
+            let order = PipelineOrder::new();
             self.with_store(route, |store| store.update_timer(&key, |_| retry_ms));
             let execution = self.parse_and_invoke(keyspace, &[b"HPURGE", &key], &order);
-            let (this, in_flight) = (Rc::clone(self), Rc::clone(in_flight));
+            let this = Rc::clone(self);
+            let in_flight = Rc::clone(in_flight);
             drop(runtime::spawn(async move {
                 if let Reply::Integer(next_ms @ 1..) = execution.reply().await {
                     // If the hash was written, its timer is set already.

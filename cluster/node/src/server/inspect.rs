@@ -87,8 +87,8 @@ impl Node {
     /// Returns the applied index and all keys of a shard's group. Replicas with the same applied
     /// index have the same keys. Takes time linear in the number of keys.
     pub fn keys_of(&self, group: u32) -> (LogIndex, BTreeMap<(u16, Rank), KeysAtRank>) {
-        let (applied, store) =
-            (self.groups.get(group).machine().applied, self.storage.store_of(group));
+        let applied = self.groups.get(group).machine().applied;
+        let store = self.storage.store_of(group);
         let mut keys: BTreeMap<(u16, Rank), KeysAtRank> = BTreeMap::new();
         for slot in self.context.slots_of(group).filter(|slot| store.len_in(*slot) != 0) {
             for (rank, unspilled) in store.all_from(slot, Rank::default()) {

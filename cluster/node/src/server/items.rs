@@ -77,7 +77,8 @@ impl Node {
         let execution = statements_of(&command).map(|statements| {
             self.start_transaction(keyspace, statements, watch.as_slice(), order)
         });
-        let (this, key) = (Rc::clone(self), key.clone());
+        let this = Rc::clone(self);
+        let key = key.clone();
         Box::pin(async move {
             let reply = interpret(&command, execution?.reply().await, mask)?;
             let (Route::Cache, ItemReply::Found { version: None, value, .. }) = (route, &reply)
@@ -107,7 +108,8 @@ impl Node {
             Route::Local(id) => salt_token(0, process() ^ u64::from(id.0)),
             Route::PrimaryReplica(_) | Route::MultiMaster(_) => 0, // The primary adds its epoch.
         };
-        let (map, cluster) = (self.placement.map(), self.context.config().cluster.id);
+        let map = self.placement.map();
+        let cluster = self.context.config().cluster.id;
         let offset = match VERSION_SALT <= map.catalog().version() {
             true => salt_token(map.catalog().version_salt(), cluster) % (1 << (INDEX_BITS - 1)),
             false => 0, // Members of earlier releases must give the same versions.

@@ -338,7 +338,8 @@ fn describe(
 }
 
 fn keyspace_status(name: &str, store: &Store) -> KeyspaceStatus {
-    let (stats, lag) = (store.stats(), store.expiry_lag());
+    let stats = store.stats();
+    let lag = store.expiry_lag();
     KeyspaceStatus {
         name: name.to_owned(),
         keys: (store.len() - store.hidden_len(0..u16::MAX)) as u64,

@@ -51,8 +51,10 @@ impl Node {
         first: Execution,
         is_wanted: impl Fn() -> bool,
     ) -> Reply {
-        let (route, mut reply) = (self.placement.route(keyspace), first.reply().await);
-        let (start_us, options) = (monotonic_us(), LeaseOptions::of(command));
+        let route = self.placement.route(keyspace);
+        let mut reply = first.reply().await;
+        let start_us = monotonic_us();
+        let options = LeaseOptions::of(command);
         let has_tickets =
             self.context.supports(Feature::FillTickets) || !self.is_forwarded(keyspace);
         while let Some(ticket) = ticket_to_wait(&reply) {

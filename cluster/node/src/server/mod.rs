@@ -163,7 +163,8 @@ impl Node {
         }
         self.primary_replica.host.begin_stop(will_save);
         let after = |time: Duration| runtime::clock::monotonic_us() + time.as_micros() as u64;
-        let (mut deadline, deadline_max) = (after(limit), after(4 * limit));
+        let mut deadline = after(limit);
+        let deadline_max = after(4 * limit);
         while runtime::clock::monotonic_us() < deadline {
             if self.primary_replica.host.is_refilling() {
                 deadline = deadline_max.min(after(limit));

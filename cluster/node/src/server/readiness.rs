@@ -104,7 +104,9 @@ impl Node {
 
     /// Counts the other shards that this node should hold and does not yet.
     fn missing_copy_count(&self) -> usize {
-        let (map, me, mut count) = (self.placement.map(), self.context.replica(), 0);
+        let map = self.placement.map();
+        let me = self.context.replica();
+        let mut count = 0;
         for entry in map.catalog().keyspaces() {
             for (number, shard) in (0..).zip(&entry.shards) {
                 let id = ShardId { keyspace: entry.id, shard: number };

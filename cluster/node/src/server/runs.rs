@@ -253,7 +253,8 @@ impl Node {
         let mut members =
             members.into_iter().filter(|member| !member.responder.is_abandoned()).peekable();
         while let Some(first) = members.next() {
-            let (phase, mut started) = (first.phase, vec![start(first)]);
+            let phase = first.phase;
+            let mut started = vec![start(first)];
             while let Some(next) = members.next_if(|next| phase.is_shared_with(next.phase)) {
                 started.push(start(next));
             }
@@ -391,7 +392,8 @@ mod tests {
     #[test]
     fn after_an_unknown_outcome_only_the_reads_behind_all_writes_are_repeated() {
         let names = ["GET", "INCR", "GET", "INCR", "GET"];
-        let (read, write) = (Some(Outcome::NotApplied), Some(Outcome::Unknown));
+        let read = Some(Outcome::NotApplied);
+        let write = Some(Outcome::Unknown);
         assert_eq!(outcomes_after(ErrorKind::Timeout, &names), [read, write, read, write, None]);
         assert_eq!(outcomes_after(ErrorKind::Timeout, &["GET", "GET"]), [None; 2]);
         assert_eq!(outcomes_after(ErrorKind::OutOfMemory, &names), [None; 5]);

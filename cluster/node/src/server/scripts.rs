@@ -205,7 +205,8 @@ impl Node {
         }
         // A script has stopped at an undeclared key of another shard, or its writes exceed one
         // entry. Nothing was written.
-        let (task, caller) = (Task::Transaction(transaction.clone()), Caller::new(order));
+        let task = Task::Transaction(transaction.clone());
+        let caller = Caller::new(order);
         self.router.run_atomically(shards, task, caller).await
     }
 }

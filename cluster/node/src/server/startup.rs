@@ -262,7 +262,9 @@ async fn initialize(
     while engine.durable() < sequence {
         std::future::poll_fn(|context| engine.poll(context, &mut events)).await?;
     }
-    let (recovered, page_segments, bootstrap_map) = (BTreeMap::new(), BTreeSet::new(), map.clone());
+    let recovered = BTreeMap::new();
+    let page_segments = BTreeSet::new();
+    let bootstrap_map = map.clone();
     let damaged = Vec::new();
     Ok(StartupState {
         engine,
@@ -301,7 +303,8 @@ pub(super) async fn recover(
         return Err(NodeError::Config { problem });
     }
     if let Some(location) = recovery.unreadable_record {
-        let (segment, offset) = (location.segment, location.offset);
+        let segment = location.segment;
+        let offset = location.offset;
         return Err(NodeError::Foreign { segment, offset });
     }
     tracing::info!(
@@ -312,7 +315,8 @@ pub(super) async fn recover(
         "the log has been read"
     );
     recovery.discard_dropped();
-    let (replica, damaged) = (ReplicaId(opened.identity.node), opened.damaged);
+    let replica = ReplicaId(opened.identity.node);
+    let damaged = opened.damaged;
     if !damaged.is_empty() {
         observe(replica, PLACEMENT_GROUP, || Fact::LogDamaged);
         let assess_damage = if recovery.repair_from_peers {

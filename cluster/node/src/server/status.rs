@@ -87,7 +87,8 @@ impl Node {
     /// Like `topology`, with the shards of a keyspace. A keyspace without shards has those of
     /// `default`.
     pub fn keyspace_topology(&self, keyspace: u8) -> Topology {
-        let (topology, map) = (self.topology(), self.placement.map());
+        let topology = self.topology();
+        let map = self.placement.map();
         let entry = map.catalog().numbered(keyspace).filter(|entry| !entry.shards.is_empty());
         let Some(entry) = entry else { return topology };
         let index_of = |replica| map.nodes().iter().position(|node| node.replica == replica);

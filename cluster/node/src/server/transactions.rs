@@ -74,7 +74,8 @@ impl Node {
         };
         let (reply, before) = result.map_err(to_error)?;
         let Reply::Array(replies) = reply.into_result()? else { return Ok(None) };
-        let (mut replies, mut written) = (replies.into_iter(), BTreeSet::new());
+        let mut replies = replies.into_iter();
+        let mut written = BTreeSet::new();
         let results = operations.iter().zip(statements).map(|(operation, statements)| {
             let (key, _) = key_and_condition(operation);
             written.extend(matches!(operation, ItemCommand::Put { .. }).then_some(key));

@@ -68,7 +68,8 @@ impl Node {
         let transfer =
             Transfer { node: Rc::clone(self), keyspace, order: order.nested(Nesting::Innermost) };
         if command.payload().is_some() {
-            let (entry, owned) = (order.enter(Kind::Exclusive, Slots::None), command.into_owned());
+            let entry = order.enter(Kind::Exclusive, Slots::None);
+            let owned = command.into_owned();
             return Some(Execution::Pending(Box::pin(in_task(async move {
                 let _permit = entry.permit().await;
                 transfer.restore(owned).await.unwrap_or_else(|error| error)
@@ -131,9 +132,12 @@ impl Transfer {
         key: &[u8],
         mut first: Option<Reply>,
     ) -> Result<Option<Reply>, Reply> {
-        let (mut pieces, mut stamp, mut total_count, mut size) = (Vec::new(), None, 0, 0);
-        let (mut position, mut count) =
-            (0, batch_limit(FIRST_PAGE_COUNT, "restore-first-page") as u64);
+        let mut pieces = Vec::new();
+        let mut stamp = None;
+        let mut total_count = 0;
+        let mut size = 0;
+        let mut position = 0;
+        let mut count = batch_limit(FIRST_PAGE_COUNT, "restore-first-page") as u64;
         let memory = self.node.context.work_memory();
         let mut room = None;
         loop {

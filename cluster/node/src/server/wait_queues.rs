@@ -61,9 +61,11 @@ impl Node {
     }
 
     pub(super) fn start_length_reads(self: &Rc<Node>) {
-        let (mut results, mut order) = (Vec::new(), PipelineOrder::default());
+        let mut results = Vec::new();
+        let mut order = PipelineOrder::default();
         for read in self.broker.take_length_reads() {
-            let (node, own_order) = (Rc::clone(self), order.clone());
+            let node = Rc::clone(self);
+            let own_order = order.clone();
             let mut reading = Box::pin(async move {
                 let len = node.read_length(&read, &own_order).await;
                 (read, len)

@@ -301,7 +301,8 @@ impl Backups {
         let (sender, receiver) = oneshot::channel();
         parts.waiting.push(sender);
         if parts.waiting.len() == 1 {
-            let (this, backup) = (Rc::clone(self), Rc::clone(&backup));
+            let this = Rc::clone(self);
+            let backup = Rc::clone(&backup);
             drop(runtime::spawn(async move { this.build_part(id, &backup).await }));
         }
         Ok(Attempt::AwaitingDisk(receiver))

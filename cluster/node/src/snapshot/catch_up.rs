@@ -112,8 +112,10 @@ impl CatchUp {
         let mut pins = LogPins::new(&self, number);
         // `start` is the first index of the current run of consecutive fetches. `end` is the index
         // that the core requests next if all fetched entries arrive.
-        let (mut start, mut end) = (None, None);
-        let (mut backoff, mut is_retry) = (Duration::ZERO, false);
+        let mut start = None;
+        let mut end = None;
+        let mut backoff = Duration::ZERO;
+        let mut is_retry = false;
         let mut has_failed = false;
         while let Some(first) = lagging_follower
             .next_request(&self.quota, || self.is_ack_outstanding(number, to, end))
@@ -223,7 +225,8 @@ impl CatchUp {
     /// useless if a snapshot must follow, and would refill a follower that discarded its keys to
     /// make space for that snapshot.
     fn has_entries(&self, number: u32, first: LogIndex) -> bool {
-        let (group, engine) = (self.groups.get(number), self.storage.engine());
+        let group = self.groups.get(number);
+        let engine = self.storage.engine();
         let mut before = None;
         // Entries from the core's first index on are in memory.
         let missing = group.core().status().first.0.saturating_sub(first.0);
@@ -242,7 +245,8 @@ impl CatchUp {
         let _permit = self.fetch_permits.acquire().await;
         let (term, count) = self.groups.get(number).entry_locations().term_from(first);
         let locations = {
-            let (group, engine) = (self.groups.get(number), self.storage.engine());
+            let group = self.groups.get(number);
+            let engine = self.storage.engine();
             let locations = group
                 .entry_locations()
                 .locations_from(first)
@@ -251,7 +255,8 @@ impl CatchUp {
                 locations.take_while(|location| engine.has_segment(location.segment)),
             )
         };
-        let (mut payloads, mut bytes) = (Vec::new(), 0);
+        let mut payloads = Vec::new();
+        let mut bytes = 0;
         'reading: for batch in locations.chunks(READS_AHEAD_MAX) {
             let reads: Vec<_> =
                 batch.iter().map(|location| self.storage.begin_read(*location)).collect();

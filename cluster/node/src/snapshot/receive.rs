@@ -174,7 +174,8 @@ impl SnapshotReceiver {
             return self.refuse_snapshot(from, begin.id, "low on disk space");
         }
         let checkpoints = self.groups.get(number).checkpoints();
-        let (state, items) = (begin.state.to_vec(), SnapshotItems::default());
+        let state = begin.state.to_vec();
+        let items = SnapshotItems::default();
         let last_frame_us = runtime::clock::monotonic_us();
         let inbound =
             Inbound { from, begin, state, items, chunks: 0, last_frame_us, checkpoints, bytes: 0 };
@@ -225,7 +226,8 @@ impl SnapshotReceiver {
         }
         inbound.chunks += 1;
         let ack = SnapshotAck { id: chunk.id, chunks_taken: inbound.chunks, ..Default::default() };
-        let (this, number) = (Rc::clone(self), inbound.begin.shard);
+        let this = Rc::clone(self);
+        let number = inbound.begin.shard;
         drop(runtime::spawn(async move {
             if let Some(sequence) = written.filter(|_| !planted(Bug::SnapshotOutrunsDisk)) {
                 this.storage.wait_durable(sequence).await;
@@ -329,7 +331,9 @@ impl SnapshotReceiver {
     /// Seals the snapshot and spawns its installation. Sealing must not wait for the task, because
     /// the next frame may begin another snapshot of the same group.
     fn seal_and_install(self: Rc<Self>, inbound: Inbound) {
-        let (number, from, id) = (inbound.begin.shard, inbound.from, inbound.begin.id);
+        let number = inbound.begin.shard;
+        let from = inbound.from;
+        let id = inbound.begin.id;
         let Some(sealed) = self.seal(number, inbound) else {
             return self.refuse_snapshot(from, id, "obsolete or malformed snapshot");
         };
@@ -379,7 +383,8 @@ impl SnapshotReceiver {
             return None; // Replay would start at the checkpoint and miss the items before it.
         }
         group.begin_install();
-        let (id, promised) = (begin.id, group.core().status().promised);
+        let id = begin.id;
+        let promised = group.core().status().promised;
         let state =
             MetaRecord::Snapshot { id, promised, configuration, machine: machine.clone(), map };
         let sequence = state.append(&self.storage, number);
@@ -407,10 +412,12 @@ impl SnapshotReceiver {
     fn adopt_state(&self, number: u32, machine: StateMachine, mark: SnapshotMark) {
         let mut group = self.groups.get_mut(number);
 
-        let (applied, digest) = (machine.applied, machine.digest);
+        let applied = machine.applied;
+        let digest = machine.digest;
         group.finish_install(machine);
         observe(self.context.replica(), number, || Fact::Installed { applied, state: digest });
-        let (index, voters) = (mark.slot, mark.configuration.clone());
+        let index = mark.slot;
+        let voters = mark.configuration.clone();
         observe(self.context.replica(), number, || Fact::Voters { slot: index, voters });
 
         Probe::SnapshotInstalled.reach();

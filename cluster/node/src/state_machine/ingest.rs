@@ -43,7 +43,8 @@ impl SnapshotItems {
         let batch = Batch::decode(payload).ok()?;
         for (index, (operation, value_type)) in (0..).zip(batch.typed_operations()) {
             let Operation::Put { key, value, expires_at_ms } = operation else { return None };
-            let (key, typed_size) = (key.into(), (value.len() as u32, value_type));
+            let key = key.into();
+            let typed_size = (value.len() as u32, value_type);
             let pointer = (location, index);
             self.push(PendingItem { key, typed_size, version: version.0, expires_at_ms, pointer });
         }

@@ -125,7 +125,10 @@ fn scan_page(
     // A cursor from an earlier release uses another order within the slot. Restart the slot in that
     // case, which may return some keys twice.
     let mut first = Rank::from_number(start.hash).unwrap_or_default();
-    let (mut keys, mut examined, mut size, mut steps) = (Vec::new(), 0, 0, 0);
+    let mut keys = Vec::new();
+    let mut examined = 0;
+    let mut size = 0;
+    let mut steps = 0;
     for slot in start.slot..end {
         match require_resident(store, slot) {
             Ok(()) => (),
@@ -172,7 +175,8 @@ fn scan_page(
 
 /// Returns the keys as an array, or an error if they exceed the reply size limit.
 fn keys_reply(all: impl Iterator<Item = Reply>) -> Reply {
-    let (mut keys, mut size) = (Vec::new(), 0);
+    let mut keys = Vec::new();
+    let mut size = 0;
     for key in all {
         size += value_size(&key);
         if REPLY_SIZE_MAX < size {

@@ -54,7 +54,8 @@ impl OpenedKeyspace {
         entry: &KeyspaceEntry,
         start: Start,
     ) -> impl Iterator<Item = OpenedKeyspace> + use<> {
-        let (all, eviction) = (Shards::of(entry), KeyspaceSettings::of(entry).eviction.eviction());
+        let all = Shards::of(entry);
+        let eviction = KeyspaceSettings::of(entry).eviction.eviction();
         let memory_bytes_max = entry.memory_bytes_max / all.by_store().count() as u64;
         all.by_store().map(move |shards| OpenedKeyspace {
             shards,
@@ -80,7 +81,8 @@ impl OpenedKeyspace {
         };
         let start =
             *[Start::Empty, Start::Lost, Start::Checkpoint].get(usize::from(reader.u8()?))?;
-        let (memory_bytes_max, name) = (reader.u64()?, reader.sized()?);
+        let memory_bytes_max = reader.u64()?;
+        let name = reader.sized()?;
         let eviction = *Eviction::ALL.iter().find(|policy| policy.name().as_bytes() == name)?;
         Some(OpenedKeyspace { shards, start, memory_bytes_max, eviction })
     }
@@ -101,7 +103,8 @@ impl KeyspacesRecord {
 
     pub(super) fn decode(mut reader: Reader<'_>) -> Option<KeyspacesRecord> {
         let map = reader.sized()?.to_vec();
-        let (mut keyspaces, mut rest) = (Vec::new(), reader.rest());
+        let mut keyspaces = Vec::new();
+        let mut rest = reader.rest();
         while !rest.is_empty() {
             let mut reader = Reader::new(rest);
             keyspaces.push(OpenedKeyspace::decode(&mut reader)?);

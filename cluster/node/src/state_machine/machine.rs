@@ -274,7 +274,8 @@ impl StateMachine {
 
     pub(crate) fn decode(reader: &mut Reader<'_>) -> Option<StateMachine> {
         let applied = LogIndex(reader.u64()?);
-        let (time_ms, digest) = (reader.u64()?, reader.u64()?);
+        let time_ms = reader.u64()?;
+        let digest = reader.u64()?;
         let mut vanished = DeleteWatermarks::new();
         for _ in 0..reader.u32()? {
             let slot = u16::try_from(reader.u32()?).ok()?;

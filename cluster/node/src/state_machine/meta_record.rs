@@ -143,7 +143,8 @@ impl CheckpointState {
         let configuration = voters(&mut reader)?;
         let machine = StateMachine::decode(&mut Reader::new(reader.sized()?))?;
         let pages = reader.sized()?.to_vec();
-        let (map, bootstrap_map) = (reader.sized()?.to_vec(), reader.sized()?.to_vec());
+        let map = reader.sized()?.to_vec();
+        let bootstrap_map = reader.sized()?.to_vec();
         let is_initial_member = reader.u8()? != 0;
         let mut rest = reader.rest();
         let mut met = Vec::new();
@@ -244,11 +245,13 @@ impl MetaRecord {
                 Some(MetaRecord::Bootstrap { is_initial_member, map: reader.rest().to_vec() })
             }
             KIND_CHECKPOINT => {
-                let (index, count) = (reader.u32()?, reader.u32()?);
+                let index = reader.u32()?;
+                let count = reader.u32()?;
                 Some(MetaRecord::Checkpoint { index, count, bytes: reader.rest().to_vec() })
             }
             KIND_PART => {
-                let (index, count) = (reader.u32()?, reader.u32()?);
+                let index = reader.u32()?;
+                let count = reader.u32()?;
                 Some(MetaRecord::Part { index, count, bytes: reader.rest().to_vec() })
             }
             KIND_KEYSPACES => KeyspacesRecord::decode(reader).map(MetaRecord::Keyspaces),

@@ -20,11 +20,14 @@ pub(crate) async fn list_keys(
     memory: &Rc<WorkMemory>,
     read_page: impl AsyncFn(&OwnedInvocation) -> Reply,
 ) -> Reply {
-    let (mut keys, mut size, mut cursor) = (Vec::new(), 0, 0);
+    let mut keys = Vec::new();
+    let mut size = 0;
+    let mut cursor = 0;
     let mut turn = None;
     let mut room = None;
     loop {
-        let (from, count) = (cursor.to_string(), SCANNED_COUNT_MAX.to_string());
+        let from = cursor.to_string();
+        let count = SCANNED_COUNT_MAX.to_string();
         let arguments = [b"SCAN", from.as_bytes(), b"MATCH", pattern, b"COUNT", count.as_bytes()];
         let reply = read_page(&OwnedInvocation::of(&arguments)).await;
         if reply.is_error() {

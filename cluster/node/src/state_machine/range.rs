@@ -138,9 +138,11 @@ pub(crate) fn read_range(
     fetched: &Fetched,
     time_of: impl Fn(u16) -> Option<u64>,
 ) -> Result<Part, Missing> {
-    let (mut part, mut missing) = (Part::default(), Vec::new());
+    let mut part = Part::default();
+    let mut missing = Vec::new();
     let mut spilled = Vec::new();
-    let (mut examined, mut bytes) = (0, 0);
+    let mut examined = 0;
+    let mut bytes = 0;
     store.walk_range((range.min, range.max), range.reverse, |slot, key| {
         if part.items.len() == range.count || examined == examined_max {
             part.resume_key = Some(Bytes::copy_from_slice(key));
@@ -250,7 +252,9 @@ pub(crate) fn range_from(range: &KeyRange<'_>, resume_key: &[u8]) -> OwnedComman
     };
     let resume_key = Bound::Included(resume_key);
     let (min, max) = if range.reverse { (range.min, resume_key) } else { (resume_key, range.max) };
-    let (min, max, count) = (end(min, b"-"), end(max, b"+"), range.count.to_string());
+    let min = end(min, b"-");
+    let max = end(max, b"+");
+    let count = range.count.to_string();
     let mut elements: Vec<&[u8]> = vec![b"KEYRANGE", &min, &max, b"COUNT", count.as_bytes()];
     elements.extend(range.reverse.then_some(&b"REV"[..]));
     elements.extend(range.with_values.then_some(&b"WITHVALUES"[..]));

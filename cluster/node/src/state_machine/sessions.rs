@@ -182,7 +182,8 @@ impl Sessions {
         let mut sessions = BTreeMap::new();
         for _ in 0..reader.u32()? {
             let id = reader.u64()?;
-            let (last_used, acknowledged_below) = (reader.u64()?, reader.u64()?);
+            let last_used = reader.u64()?;
+            let acknowledged_below = reader.u64()?;
             let mut session = Session { last_used, acknowledged_below, ..Session::default() };
             for _ in 0..reader.u32()? {
                 let sequence = reader.u64()?;

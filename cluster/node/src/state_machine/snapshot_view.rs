@@ -123,7 +123,9 @@ impl SnapshotView {
         if self.is_invalidated.get() {
             return None;
         }
-        let (mut entries, mut bytes, mut examined) = (Vec::new(), 0, 0);
+        let mut entries = Vec::new();
+        let mut bytes = 0;
+        let mut examined = 0;
         let mut buffered = self.buffered.borrow_mut();
         loop {
             while buffered.is_empty()
@@ -157,7 +159,8 @@ impl SnapshotView {
     /// Saves the pre-images of the keys that `batch` is about to change. Invalidates the view if
     /// the pre-images exceed their memory limit.
     pub(crate) fn save_pre_images(&self, batch: &Batch<'_>, store: &Store) {
-        let (remaining, mut pre_images) = (self.remaining.borrow(), self.pre_images.borrow_mut());
+        let remaining = self.remaining.borrow();
+        let mut pre_images = self.pre_images.borrow_mut();
         for operation in batch.operations() {
             let (Operation::Put { key, .. } | Operation::Delete { key }) = operation;
             let position @ (slot, _) = (slots::slot(key), store.rank(key));
@@ -205,12 +208,13 @@ impl SnapshotView {
 
     /// Buffers the next slice of keys and pre-images. Returns the number of index keys examined.
     fn refill(&self, buffered: &mut VecDeque<ViewEntry>, store: &Store) -> usize {
-        let (mut remaining, mut pre_images) =
-            (self.remaining.borrow_mut(), self.pre_images.borrow_mut());
+        let mut remaining = self.remaining.borrow_mut();
+        let mut pre_images = self.pre_images.borrow_mut();
         let slot = remaining.start;
         let mut end = (slot + 1, Rank::default());
         end = pre_images.range(..end).nth(self.slice_count).map_or(end, |(position, _)| *position);
-        let (mut last, mut count) = (None, 0);
+        let mut last = None;
+        let mut count = 0;
         for (rank, key, found) in store.keys_from(slot, self.rank.get()) {
             if end <= (slot, rank) || self.slice_count <= count && last != Some(rank) {
                 end = end.min((slot, rank));
@@ -234,7 +238,9 @@ impl SnapshotView {
 }
 
 pub(super) fn capture(slot: u16, key: &[u8], found: &Found<'_>, store: &Store) -> ViewEntry {
-    let (version, expires_at_ms, size) = (found.version, found.expires_at_ms, found.size);
+    let version = found.version;
+    let expires_at_ms = found.expires_at_ms;
+    let size = found.size;
     let home = store.value_pointer(slot, key).expect("every replicated value is in the log");
     ViewEntry {
         slot,

@@ -213,7 +213,8 @@ impl<'a> GroupView<'a> {
             return present(pending.value.as_ref(), pending.index.0);
         }
         let Some((found, value_type)) = self.peek(slot, key) else { return present(None, 0) };
-        let (version, expires_at_ms) = (found.version, found.expires_at_ms);
+        let version = found.version;
+        let expires_at_ms = found.expires_at_ms;
         if is_expired(expires_at_ms, self.now_ms) && !is_expired(expires_at_ms, self.logged_ms) {
             self.unlogged_expiry.set(true);
         }

@@ -29,7 +29,8 @@ impl Damage {
 
     /// Returns the segments that may hold unreadable values.
     pub(crate) fn corrupt_segments(&self) -> BTreeSet<u32> {
-        let (unrepaired, suspects) = (self.unrepaired.borrow(), self.suspects.borrow());
+        let unrepaired = self.unrepaired.borrow();
+        let suspects = self.suspects.borrow();
         unrepaired.keys().chain(suspects.iter()).copied().collect()
     }
 

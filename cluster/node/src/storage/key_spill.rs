@@ -332,7 +332,8 @@ impl KeySpill {
         let records = keys.chunk_by(|one, other| location(one) == location(other));
         let mut records = records.filter(|same_record| same_record.iter().any(is_spilled));
         loop {
-            let (mut reads, mut bytes) = (Vec::new(), 0);
+            let mut reads = Vec::new();
+            let mut bytes = 0;
             while reads.len() < READ_COUNT_MAX
                 && bytes < READ_BYTES_MAX
                 && let Some(same_record) = records.next()

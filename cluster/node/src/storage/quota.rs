@@ -172,7 +172,8 @@ impl Quota {
                 self.storage.engine_mut().grant_space_for_deletes();
             }
         }
-        let (has_space, puts) = (self.has_space_for(class), class == WriteClass::Put);
+        let has_space = self.has_space_for(class);
+        let puts = class == WriteClass::Put;
         if has_space {
             self.no_space_since_us[class as usize].set(None);
         }
@@ -203,7 +204,8 @@ impl Quota {
 
     /// Returns whether the headroom or the write reserve allows a put.
     pub(crate) fn has_space_for_put(&self) -> bool {
-        let (engine, headroom) = (self.storage.engine(), self.headroom());
+        let engine = self.storage.engine();
+        let headroom = self.headroom();
         compaction::HEADROOM_PUT_SEGMENTS * engine.segment_size() <= headroom.to_put
             || self.write_reserve.get().is_left(&engine, headroom, self.reserved_bytes())
                 && !planted(Bug::CompactionStarvesPuts)
@@ -251,8 +253,8 @@ impl Quota {
     pub(crate) fn grant_space_for_group(&self, state_size: u64, unapplied_size: u64) {
         // Doubled because a record that does not fit leaves the rest of a segment unused.
         let size = 2 * (state_size + unapplied_size.min(self.reserved_bytes()));
-        let (free, segment) =
-            (self.storage.engine().free_space(), self.storage.engine().segment_size());
+        let free = self.storage.engine().free_space();
+        let segment = self.storage.engine().segment_size();
         if free < size + 2 * (BLOCK_SIZE as u64) {
             self.grant_space_plus((2 * state_size).div_ceil(segment));
         }
@@ -342,8 +344,9 @@ impl Quota {
         let engine = self.storage.engine();
         Probe::WriteRefusedWhenFull.reach();
         count(&self.full_refusals);
-        let (name, used, free) =
-            (&self.context.config().name, engine.status().segment_bytes, engine.free_space());
+        let name = &self.context.config().name;
+        let used = engine.status().segment_bytes;
+        let free = engine.free_space();
         let (refused, remedy) = if puts {
             ("writes are refused, reads and deletes still work", "delete keys")
         } else {

@@ -84,7 +84,8 @@ impl Storage {
             match reads.last_mut().filter(|last| last.location == location) {
                 Some(last) => last.wanted.push((index, tag)),
                 None => {
-                    let (read, wanted) = (self.begin_read(location), vec![(index, tag)]);
+                    let read = self.begin_read(location);
+                    let wanted = vec![(index, tag)];
                     reads.push(SharedRead { location, read, wanted });
                 }
             }

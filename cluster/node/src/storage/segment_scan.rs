@@ -42,7 +42,8 @@ impl Storage {
         mut visit: impl FnMut(&mut Store, &LiveValue<'_>),
     ) {
         piece.records(|record, location| {
-            let (group, version) = (record.stream, record.position);
+            let group = record.stream;
+            let version = record.position;
             let own_slots = self.context.slots_of(group);
             if own_slots.is_empty() || matches!(record.kind, RecordKind::State | RecordKind::Page) {
                 return;
@@ -52,7 +53,8 @@ impl Storage {
             let stored_bytes = u64::from(location.size) / batch.operations().count().max(1) as u64;
             for (index, (operation, value_type)) in (0..).zip(batch.typed_operations()) {
                 let Operation::Put { key, value, expires_at_ms } = operation else { continue };
-                let (slot, pointer) = (slots::slot(key), (location, index));
+                let slot = slots::slot(key);
+                let pointer = (location, index);
                 if own_slots.contains(&slot) && store.refers_to(slot, key, pointer) {
                     let live = LiveValue {
                         group,

@@ -44,7 +44,8 @@ impl RangeTask {
     }
 
     pub(crate) fn encode(&self) -> Vec<Bytes> {
-        let (at, time) = (encode_boundary, |ms: &u64| Bytes::copy_from_slice(&ms.to_le_bytes()));
+        let at = encode_boundary;
+        let time = |ms: &u64| Bytes::copy_from_slice(&ms.to_le_bytes());
         match self {
             RangeTask::Read { interval, is_reverse, command } => {
                 let name = if *is_reverse { "reverse" } else { "read" };
@@ -70,7 +71,8 @@ impl RangeTask {
     }
 
     pub(crate) fn decode(arguments: &[Bytes]) -> Option<RangeTask> {
-        let (at, time) = (decode_boundary, |it: &[u8]| it.try_into().ok().map(u64::from_le_bytes));
+        let at = decode_boundary;
+        let time = |it: &[u8]| it.try_into().ok().map(u64::from_le_bytes);
         let (name, rest) = arguments.split_first()?;
         Some(match (&name[..], rest) {
             (b"read" | b"reverse", [start, end, command @ ..]) => RangeTask::Read {

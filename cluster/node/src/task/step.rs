@@ -206,7 +206,8 @@ impl Part {
 
 pub(crate) fn to_key_write(write: Write) -> KeyWrite {
     let Update { value_type, expires_at_ms, .. } = write.borrowed();
-    let (key, value) = (write.key().clone(), write.value().map(|(value, ..)| value));
+    let key = write.key().clone();
+    let value = write.value().map(|(value, ..)| value);
     KeyWrite { key, value, expires_at_ms, value_type: value_type.to_byte().into() }
 }
 

@@ -73,7 +73,8 @@ impl ClockDrift {
             ended => {
                 self.fastest = Some(reading);
                 self.end_us = reading.ours_us + WINDOW_US;
-                let (ended, previous) = (ended?, self.previous);
+                let ended = ended?;
+                let previous = self.previous;
                 self.previous = Some(ended);
                 self.compare(previous?, ended, ppm_max)
             }
@@ -133,7 +134,8 @@ mod tests {
     fn a_restart_is_not_drift() {
         let mut clock_drift = ClockDrift::default();
         for second in 0..600 {
-            let (theirs_us, ours_us) = (second % 60 * 1_000_000, second * 1_000_000);
+            let theirs_us = second % 60 * 1_000_000;
+            let ours_us = second * 1_000_000;
             assert_eq!(clock_drift.record(Reading { theirs_us, ours_us }, 500), None);
         }
     }

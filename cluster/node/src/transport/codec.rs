@@ -17,12 +17,14 @@ use crate::encoding::entry;
 pub(crate) fn to_wire(message: Message) -> ConsensusMessage {
     match message {
         Message::PrePrepare { ballot, last, commit, transfer } => {
-            let (last, commit) = (last.0, commit.0);
+            let last = last.0;
+            let commit = commit.0;
             let ballot = Some(ballot_to_wire(ballot));
             ConsensusMessage::PrePrepare(wire::PrePrepare { ballot, last, commit, transfer })
         }
         Message::PrePromise { ballot, granted, promised } => {
-            let (ballot, promised) = (Some(ballot_to_wire(ballot)), Some(ballot_to_wire(promised)));
+            let ballot = Some(ballot_to_wire(ballot));
+            let promised = Some(ballot_to_wire(promised));
             ConsensusMessage::PrePromise(wire::PrePromise { ballot, granted, promised })
         }
         Message::Prepare { ballot, from, transfer } => {
@@ -39,7 +41,9 @@ pub(crate) fn to_wire(message: Message) -> ConsensusMessage {
         }
         Message::Accept { ballot, after, payloads, commit } => {
             let payloads = payloads.into_iter().map(payload_to_wire).collect();
-            let (ballot, after, commit) = (Some(ballot_to_wire(ballot)), after.0, commit.0);
+            let ballot = Some(ballot_to_wire(ballot));
+            let after = after.0;
+            let commit = commit.0;
             ConsensusMessage::Accept(wire::Accept { ballot, after, payloads, commit })
         }
         Message::Accepted { ballot, upto } => {

@@ -198,7 +198,8 @@ impl Link {
     }
 
     fn is_responsive(&self) -> bool {
-        let (received_us, now) = (self.silent_since_us(), runtime::clock::monotonic_us());
+        let received_us = self.silent_since_us();
+        let now = runtime::clock::monotonic_us();
         received_us != 0 && now.saturating_sub(received_us) < SILENCE_US_MAX
     }
 
@@ -327,8 +328,9 @@ impl Peers {
             false
         });
         let removed: Vec<ReplicaId> = by_replica.keys().copied().collect();
-        let (mut member_links, mut reference_links, voters) =
-            (Vec::new(), Vec::new(), map.voters());
+        let mut member_links = Vec::new();
+        let mut reference_links = Vec::new();
+        let voters = map.voters();
         for node in map.nodes().iter().filter(|node| node.name != self.me.name) {
             let link = self.link(&node.name).unwrap_or_else(|| self.add(node));
             if link.addresses.borrow_mut().set_mapped(node.peer_address) && !link.connected.get() {
@@ -591,7 +593,8 @@ impl Peers {
     }
 
     fn map_reply(&self) -> Frame {
-        let (epoch, placement) = (self.map_epoch.get(), self.map.borrow().clone());
+        let epoch = self.map_epoch.get();
+        let placement = self.map.borrow().clone();
         Frame::MapReply(MapReply { epoch, placement })
     }
 

@@ -174,7 +174,8 @@ impl DuplicateFilter {
     /// the window.
     fn is_duplicate(&mut self, id: u64) -> bool {
         let span = 64 * WINDOW_WORDS as u64;
-        let (word, bit) = ((id / 64) as usize % WINDOW_WORDS, 1 << (id % 64));
+        let word = (id / 64) as usize % WINDOW_WORDS;
+        let bit = 1 << (id % 64);
         if self.newest < id {
             for passed in (self.newest + 1..=id).rev().take(span as usize) {
                 self.seen[(passed / 64) as usize % WINDOW_WORDS] &= !(1 << (passed % 64));
@@ -439,8 +440,10 @@ async fn serve_frames<H: PeerHandler>(
     if hello.node != 0 {
         state.admit(hello, number)?;
     }
-    let (mut is_recorded, mut duplicates) = (false, DuplicateFilter::new());
-    let (mut link, mut checked_generation) = (None::<Rc<Link>>, None);
+    let mut is_recorded = false;
+    let mut duplicates = DuplicateFilter::new();
+    let mut link = None::<Rc<Link>>;
+    let mut checked_generation = None;
     loop {
         let on_progress = || link.iter().for_each(|link| link.record_received());
         let Some(frame) = read_frame(&mut reader, &mut buffer, on_progress).await? else {

@@ -54,7 +54,8 @@ mod tests {
 
     #[test]
     fn only_reports_on_older_connections_count_against_a_hello() {
-        let (rollback_guard, one) = (RollbackGuard::default(), ReplicaId(1));
+        let rollback_guard = RollbackGuard::default();
+        let one = ReplicaId(1);
         rollback_guard.record(one, 5, 100);
         rollback_guard.record(one, 4, 50);
         assert!(rollback_guard.has_shrunk(one, 6, 99));

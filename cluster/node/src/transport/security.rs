@@ -103,7 +103,8 @@ impl Security {
         name: &str,
         stream: TcpStream,
     ) -> io::Result<(TcpStream, Channel)> {
-        let (channel, settings) = (self.channel(&stream), self.settings.tls());
+        let channel = self.channel(&stream);
+        let settings = self.settings.tls();
         let Some(tls) = settings.outbound() else { return Ok((stream, channel)) };
         let handshake = runtime::timeout(HANDSHAKE_TIMEOUT, connect_tls(tls, name, stream)).await;
         let stream = handshake

@@ -295,7 +295,8 @@ mod tests {
 
     #[test]
     fn consecutive_accepts_of_a_group_are_coalesced() {
-        let (mut send_queue, to) = (SendQueue::default(), ReplicaId(2));
+        let mut send_queue = SendQueue::default();
+        let to = ReplicaId(2);
         send_queue.consensus(1, to, accept(0, 1), Terms::None);
         send_queue.consensus(2, to, accept(3, 1), Terms::None); // Another group: not coalesced.
         send_queue.consensus(1, to, accept(1, 2), Terms::None); // Coalesced despite the message in between.
@@ -333,7 +334,8 @@ mod tests {
     /// A message is coalesced only into the last message of its group, which preserves their order.
     #[test]
     fn a_message_never_overtakes_another_of_its_group() {
-        let (mut send_queue, to) = (SendQueue::default(), ReplicaId(2));
+        let mut send_queue = SendQueue::default();
+        let to = ReplicaId(2);
         let ballot = Ballot { round: 1, replica: ReplicaId(1) };
         let heartbeat = Message::Heartbeat { ballot, commit: LogIndex(0), round: 1 };
         send_queue.consensus(1, to, accept(0, 1), Terms::None);
@@ -350,7 +352,8 @@ mod tests {
     /// Entries for lagging followers cannot displace heartbeats, which are bounded too.
     #[test]
     fn small_messages_have_reserved_space() {
-        let (mut send_queue, to) = (SendQueue::default(), ReplicaId(2));
+        let mut send_queue = SendQueue::default();
+        let to = ReplicaId(2);
         let ballot = Ballot { round: 1, replica: ReplicaId(1) };
         let mut count_queued = |message: Message| {
             let dropped = send_queue.dropped;
@@ -403,7 +406,8 @@ mod tests {
             Ok(false),
             "replies do not affect the limit for other frames"
         );
-        let (mut bytes, mut count) = (BytesMut::new(), 0);
+        let mut bytes = BytesMut::new();
+        let mut count = 0;
         send_queue.take_batch(&mut bytes);
         while !bytes.is_empty() {
             while let Some(sent) = peer::decode(&mut bytes).expect("whole frames") {

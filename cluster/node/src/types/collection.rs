@@ -326,7 +326,8 @@ pub(crate) fn each<'a, I, T>(
     inputs: impl IntoIterator<Item = I>,
     mut run: impl FnMut(I) -> std::result::Result<T, EvalError<'a>>,
 ) -> std::result::Result<Vec<T>, EvalError<'a>> {
-    let (mut results, mut missing) = (Vec::new(), Vec::new());
+    let mut results = Vec::new();
+    let mut missing = Vec::new();
     for input in inputs {
         match run(input) {
             Ok(result) => results.push(result),

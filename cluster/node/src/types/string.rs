@@ -131,7 +131,8 @@ impl<'v, 'a> StringValue<'v, 'a> {
                 string.save(evaluation, self.expires_at_ms);
             }
             _ if STRING_SIZE_MAX < size => {
-                let (old, mut string) = (self.all()?, SparseString::new(evaluation, self.key));
+                let old = self.all()?;
+                let mut string = SparseString::new(evaluation, self.key);
                 string.write(size, &[&[(0, &old[..])], patches].concat())?;
                 string.save(evaluation, self.expires_at_ms);
             }
@@ -290,7 +291,8 @@ pub(crate) fn missing_chunks<'k>(
     keys: impl Iterator<Item = &'k [u8]>,
     size_max: usize,
 ) -> Vec<Vec<u8>> {
-    let (mut missing, mut size) = (Vec::new(), 0);
+    let mut missing = Vec::new();
+    let mut size = 0;
     for key in keys {
         size += match view.get_typed(key) {
             (Seen::Present { value, .. }, large_string::VALUE_TYPE) => {

@@ -130,7 +130,8 @@ impl Loader {
             if KEY_SIZE_MAX < key.len() || VALUE_SIZE_MAX < value.len() {
                 return Err(SaveFileError::Corrupt);
             }
-            let (slot, value_type) = (slots::slot(key), ValueType::from_byte(value_type));
+            let slot = slots::slot(key);
+            let value_type = ValueType::from_byte(value_type);
             let table = ChunkTable::id_in(value, value_type);
             let is_wanted = !is_expired(expires_at_ms, self.now_ms)
                 && table.is_none_or(|id| cache.store_mut().opened_table(id).is_some())

@@ -172,7 +172,8 @@ impl WarmRestart {
         let deadline_us = stop_begun_us + timeout_us;
         let stop_begun_us = self.context.supports(Feature::SaveTrailer).then_some(stop_begun_us);
         let stamp = self.stamp(self.storage.engine().generation());
-        let (engine, mut keys) = (&self.context.config().engine, 0);
+        let engine = &self.context.config().engine;
+        let mut keys = 0;
         let now_ms = self.trusted_time_ms();
         let target = save::Target {
             file: &*options.file,
@@ -281,7 +282,8 @@ impl WarmRestart {
             return;
         }
         caches.iter().for_each(|(_, cache)| cache.set_unconfirmed(true));
-        let (this, flush_count) = (Rc::clone(self), manifest.flush_count);
+        let this = Rc::clone(self);
+        let flush_count = manifest.flush_count;
         drop(runtime::spawn(async move {
             if !this.wait_for_confirmed_map().await {
                 return;
@@ -311,7 +313,8 @@ impl WarmRestart {
     fn take_keys(&self) -> (Manifest, Vec<Source>) {
         let host = &self.primary_replica.host;
         let copies = if self.saves_all() { host.prepare_save() } else { SavedCopies::default() };
-        let (map, mut sources) = (self.placement.map().clone(), Vec::new());
+        let map = self.placement.map().clone();
+        let mut sources = Vec::new();
         for (id, cache) in self.caches_to_save() {
             let source = match map.catalog().get(id).filter(|_| host.replicates(id)) {
                 Some(entry) => {
@@ -328,7 +331,8 @@ impl WarmRestart {
     /// Returns the stamp of a file, without its id.
     fn stamp(&self, generation: u64) -> Stamp {
         let generation = if PlantedBug::SaveFileReused.is_planted() { 0 } else { generation };
-        let (cluster, node) = (self.context.config().cluster.id, self.context.replica().0);
+        let cluster = self.context.config().cluster.id;
+        let node = self.context.replica().0;
         Stamp { cluster, node, generation, file_id: 0 }
     }
 }

@@ -38,7 +38,8 @@ fn a_write_that_only_one_shard_rejects_has_an_unknown_outcome() {
     runtime::block_on(async {
         let node = start(&cluster(1, 2), 0, MemoryDisk::new()).await;
         serving(&[&node]).await;
-        let (value, keys) = ("v".repeat(1 << 20), ["{a}1", "{a}2", "{a}3", "{a}4", "{a}5"]);
+        let value = "v".repeat(1 << 20);
+        let keys = ["{a}1", "{a}2", "{a}3", "{a}4", "{a}5"];
         let mut mset = vec!["MSET"];
         mset.extend(keys.iter().flat_map(|key| [*key, &value]));
         let in_both = [&mset[..], &["{b}1", &value, "{b}2", &value]].concat();
@@ -65,7 +66,8 @@ fn pipelined_writes_to_a_key_keep_their_order() {
         let nodes = join_all(starting).await;
         let value = "v".repeat(10_000);
         for index in 0..30 {
-            let (node, key) = (&nodes[index % 3], format!("key-{index}"));
+            let node = &nodes[index % 3];
+            let key = format!("key-{index}");
             assert_eq!(run(node, &["SET", &key, &value]).await, Reply::OK);
             let order = PipelineOrder::new();
             let first = begin(node, &order, &["APPEND", &key, "x"]);
@@ -122,7 +124,8 @@ fn flushall_finishes_under_concurrent_writes() {
         assert_eq!(run(&node, &["SET", "old", "value"]).await, Reply::OK);
         let writing = Rc::new(Cell::new(true));
         for writer in 0..50 {
-            let (node, writing) = (Rc::clone(&node), Rc::clone(&writing));
+            let node = Rc::clone(&node);
+            let writing = Rc::clone(&writing);
             drop(runtime::spawn(async move {
                 for count in 0.. {
                     run(&node, &["SET", &format!("{writer}:{count}"), ""]).await;
@@ -241,7 +244,8 @@ fn acknowledged_writes_survive_a_power_loss() {
 fn a_cluster_grows_by_its_pending_members() {
     runtime::block_on(async {
         let all = cluster(3, 4);
-        let (one, two) = (first_members(&all, 1), first_members(&all, 2));
+        let one = first_members(&all, 1);
+        let two = first_members(&all, 2);
         let first = start(&one, 0, MemoryDisk::new()).await;
         serving(&[&first]).await;
         assert_eq!(run(&first, &["SET", "key", "value"]).await, Reply::OK);
@@ -357,10 +361,12 @@ fn nodes_with_different_initial_members_do_not_start() {
         let all = cluster(3, 4);
         let two = first_members(&all, 2);
         let spawn_node = |cluster: &ClusterConfig, index: usize| {
-            let (config, disk) = (config(cluster, index), Box::new(MemoryDisk::new()));
+            let config = config(cluster, index);
+            let disk = Box::new(MemoryDisk::new());
             runtime::spawn(async move { Node::start(config, disk).await.err() })
         };
-        let (large, small) = (spawn_node(&all, 0), spawn_node(&two, 1));
+        let large = spawn_node(&all, 0);
+        let small = spawn_node(&two, 1);
         for starting in [small, large] {
             let error = runtime::timeout(Duration::from_secs(20), starting).await.unwrap().unwrap();
             let text = error.expect("the node must not start").to_string();

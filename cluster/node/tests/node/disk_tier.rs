@@ -82,7 +82,8 @@ fn disk_keys(node: &Node) -> u64 {
 /// Writes filler keys until `count` more keys have been evicted to the disk tier.
 async fn evict_to_disk(node: &Rc<Node>, prefix: &str, count: u64) {
     let admitted = || node.status().cache_disk.unwrap().admitted;
-    let (before, mut number) = (admitted(), 0);
+    let before = admitted();
+    let mut number = 0;
     while admitted() < before + count {
         number += 1;
         assert!(number < 1_000, "keys that were read must be admitted");
@@ -176,7 +177,9 @@ fn pipeline_order_holds_while_commands_wait_for_the_disk() {
             found.push(reply.await.unwrap());
         }
         let [one, ok] = [Reply::Integer(1), Reply::OK];
-        let (first, a, ab) = (Reply::bulk(value(1)), Reply::bulk("a"), Reply::bulk("ab"));
+        let first = Reply::bulk(value(1));
+        let a = Reply::bulk("a");
+        let ab = Reply::bulk("ab");
         assert_eq!(found, [first, ok.clone(), a, Reply::Integer(2), ok, ab, one]);
         assert_eq!(run(&node, "GET k1").await, Reply::Null);
     });
@@ -366,7 +369,8 @@ fn reply_size_counts_values_read_from_disk() {
 
 /// Returns the keys of a whole scan. `between` runs after each call.
 async fn scan_all(node: &Rc<Node>, options: &str, mut between: impl AsyncFnMut()) -> Vec<String> {
-    let (mut cursor, mut keys) = (0, Vec::new());
+    let mut cursor = 0;
+    let mut keys = Vec::new();
     loop {
         let (next, page) =
             scan::parts(run(node, &format!("SCAN {cursor} {options}")).await).unwrap();

@@ -39,7 +39,8 @@ fn dbsize_and_scan_finish_while_keys_keep_expiring() {
         let node = Node::start(common::config(&cluster, 0), Box::new(disk.clone())).await.unwrap();
         common::serving(&[&node]).await;
         for number in 0..1_000 {
-            let (key, ttl_ms) = (format!("k{number}"), (200 + 3 * number).to_string());
+            let key = format!("k{number}");
+            let ttl_ms = (200 + 3 * number).to_string();
             assert_eq!(common::run(&node, &["SET", &key, "v", "PX", &ttl_ms]).await, Reply::OK);
         }
         let commits = slow_down(disk);

@@ -88,7 +88,8 @@ fn follower_reads_see_every_acknowledged_write() {
             let nodes = nodes(mode, Duration::ZERO).await;
             let forwarded = |nodes: &[Rc<Node>]| sum(nodes, |status| status.forwarded);
             for index in 0..60 {
-                let (key, value) = (format!("key-{}", index % 20), format!("{index}"));
+                let key = format!("key-{}", index % 20);
+                let value = format!("{index}");
                 set(&nodes, &key, &value).await;
                 let forwarded_before = forwarded(&nodes);
                 for node in &nodes {

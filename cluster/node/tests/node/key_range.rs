@@ -52,7 +52,8 @@ fn every_node_returns_the_keys_of_all_shards_in_order() {
     for mode in [ClusterMode::Proxy, ClusterMode::Redirect] {
         let cluster = cluster(3, 16);
         let disks = [MemoryDisk::new(), MemoryDisk::new(), MemoryDisk::new()];
-        let (before, first) = (cluster.clone(), disks.clone());
+        let before = cluster.clone();
+        let first = disks.clone();
         runtime::block_on(async move {
             let nodes = start_all(&before, mode, first).await;
             for number in 0..KEY_COUNT {

@@ -91,7 +91,8 @@ async fn wait_until(what: &str, condition: impl Fn() -> bool) {
 
 #[test]
 fn keyspaces_survive_compaction_and_restarts() {
-    let (cluster, disks) = (cluster(1, 4), [MemoryDisk::new()]);
+    let cluster = cluster(1, 4);
+    let disks = [MemoryDisk::new()];
     runtime::block_on(async {
         let node = &start_all(&cluster, &disks).await[0];
         let old = create(node, "old", |options| options.memory_bytes_max = Some(64 << 10)).await;
@@ -152,8 +153,8 @@ fn dropping_a_keyspace_frees_its_memory_and_its_part_of_the_log() {
 fn flushdb_clears_one_keyspace_and_flushall_clears_all() {
     runtime::block_on(async {
         let nodes = start_all(&cluster(3, 4), &[(); 3].map(|()| MemoryDisk::new())).await;
-        let (one, two) =
-            (create(&nodes[0], "a", |_| ()).await, create(&nodes[1], "b", |_| ()).await);
+        let one = create(&nodes[0], "a", |_| ()).await;
+        let two = create(&nodes[1], "b", |_| ()).await;
         for keyspace in [0, one, two] {
             let reply = run_in(&nodes[2], keyspace, &["MSET", "a", "1", "b", "2", "c", "3"]).await;
             assert_eq!(reply, Reply::OK);
@@ -231,7 +232,8 @@ fn a_node_without_a_majority_reports_no_admin_command_as_done() {
             Operation::Join { node: "node-1".to_owned() },
         ]
         .map(|operation| runtime::spawn(Rc::clone(&nodes[0]).run_admin_command(operation)));
-        let (name, options) = ("shared".to_owned(), KeyspaceOptions::default());
+        let name = "shared".to_owned();
+        let options = KeyspaceOptions::default();
         let alter = Rc::clone(&nodes[0]).change_keyspace(KeyspaceChange::Alter { name, options });
         let mut errors = vec![alter.await.unwrap_err()];
         for command in started {

@@ -17,7 +17,8 @@ use crate::common::{self, cluster, config, run, run_in, serving};
 
 async fn start_all(cluster: &ClusterConfig, disks: &[MemoryDisk]) -> Vec<Rc<Node>> {
     let start = |(index, disk): (usize, &MemoryDisk)| {
-        let (config, disk) = (config(cluster, index), Box::new(disk.clone()));
+        let config = config(cluster, index);
+        let disk = Box::new(disk.clone());
         runtime::spawn(async move { Node::start(config, disk).await.unwrap() })
     };
     let mut nodes = Vec::new();
@@ -46,8 +47,8 @@ fn bootstrap_and_kill(cluster: &ClusterConfig, prefix: &str, count: usize) -> [M
 #[test]
 fn separately_bootstrapped_clusters_do_not_mix() {
     let cluster = cluster(3, 2);
-    let ([first, second, _], [_, foreign, also_foreign]) =
-        (bootstrap_and_kill(&cluster, "old", 10), bootstrap_and_kill(&cluster, "new", 30));
+    let [first, second, _] = bootstrap_and_kill(&cluster, "old", 10);
+    let [_, foreign, also_foreign] = bootstrap_and_kill(&cluster, "new", 30);
     runtime::block_on(async {
         let nodes = start_all(&cluster, &[first.clone(), foreign, also_foreign]).await;
         serving(&[&nodes[1], &nodes[2]]).await;
@@ -231,7 +232,8 @@ fn salvage(
 /// a log with one write per block and then of a log with a checkpoint.
 #[test]
 fn salvage_loses_only_the_corrupt_range() {
-    let (cluster, disk) = (cluster(1, 1), MemoryDisk::new());
+    let cluster = cluster(1, 1);
+    let disk = MemoryDisk::new();
     runtime::block_on(async {
         let node = Node::start(config(&cluster, 0), Box::new(disk.clone())).await.unwrap();
         for round in 1..=ROUNDS {
@@ -252,8 +254,8 @@ fn salvage_loses_only_the_corrupt_range() {
         let expected = [Reply::Integer(keys + 2), Reply::bulk(count.to_string())];
         salvaged.iter().filter(|(found, _)| *found == expected).count()
     };
-    let (key_lost, last_count_lost) =
-        (count_with(ROUNDS - 1, ROUNDS), count_with(ROUNDS, ROUNDS - 1));
+    let key_lost = count_with(ROUNDS - 1, ROUNDS);
+    let last_count_lost = count_with(ROUNDS, ROUNDS - 1);
     assert_eq!((key_lost, last_count_lost), (ROUNDS as usize, 1));
     assert_eq!(key_lost + last_count_lost + count_with(ROUNDS, ROUNDS), salvaged.len());
 
@@ -266,13 +268,15 @@ fn salvage_loses_only_the_corrupt_range() {
 
 #[test]
 fn salvage_leaves_each_key_in_one_range_whichever_step_of_a_split_is_lost() {
-    let (cluster, disk) = (cluster(1, 1), MemoryDisk::new());
+    let cluster = cluster(1, 1);
+    let disk = MemoryDisk::new();
     let is_splitting = async |node: &Rc<Node>, number| {
         Rc::clone(node).keyspace_ranges(number).await.unwrap().iter().any(|it| it.is_filling)
     };
     let (number, earlier) = runtime::block_on(async {
         let node = Node::start(config(&cluster, 0), Box::new(disk.clone())).await.unwrap();
-        let (name, mut options) = ("events".to_owned(), KeyspaceOptions::default());
+        let name = "events".to_owned();
+        let mut options = KeyspaceOptions::default();
         options.partitioner = Some(Partitioner::Range);
         let create = KeyspaceChange::Create { name: name.clone(), mode: Mode::Raft, options };
         Rc::clone(&node).change_keyspace(create).await.unwrap();

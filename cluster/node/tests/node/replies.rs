@@ -131,7 +131,8 @@ fn a_write_can_return_the_largest_value() {
             NodeConfig { engine: evenkeel_engine::Options::default(), ..config(&cluster, 0) };
         let node = Node::start(config, Box::new(MemoryDisk::new())).await.unwrap();
         serving(&[&node]).await;
-        let (old, new) = ("o".repeat(VALUE_SIZE_MAX), "n".repeat(VALUE_SIZE_MAX));
+        let old = "o".repeat(VALUE_SIZE_MAX);
+        let new = "n".repeat(VALUE_SIZE_MAX);
         assert_eq!(run(&node, &["SET", "{k}", &old]).await, Reply::OK);
         assert_eq!(run(&node, &["GETEX", "{k}", "EX", "100"]).await, Reply::bulk(old.clone()));
         assert_eq!(run(&node, &["SET", "{k}", &new, "GET"]).await, Reply::bulk(old));

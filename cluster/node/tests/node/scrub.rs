@@ -71,14 +71,17 @@ pub(crate) fn corrupt_blocks(disk: &MemoryDisk, step: usize) -> usize {
 fn corrupt_values_are_repaired_from_peers() {
     let cluster = cluster(3, 4);
     let disks = [MemoryDisk::new(), MemoryDisk::new(), MemoryDisk::new()];
-    let (before, first_disks) = (cluster.clone(), disks.clone());
+    let before = cluster.clone();
+    let first_disks = disks.clone();
     runtime::block_on(async move {
         let start = |index: usize| {
-            let (config, disk) =
-                (low_memory_config(&before, index), Box::new(first_disks[index].clone()));
+            let config = low_memory_config(&before, index);
+            let disk = Box::new(first_disks[index].clone());
             runtime::spawn(async move { Node::start(config, disk).await.unwrap() })
         };
-        let (one, two, three) = (start(0), start(1), start(2));
+        let one = start(0);
+        let two = start(1);
+        let three = start(2);
         let nodes = [one.await.unwrap(), two.await.unwrap(), three.await.unwrap()];
         serving(&[&nodes[0], &nodes[1], &nodes[2]]).await;
         for index in 0..KEY_COUNT {
@@ -114,11 +117,12 @@ fn corrupt_values_are_repaired_from_peers() {
     let disks = disks.map(|disk| disk.power_cut(|_, _| false));
     runtime::block_on(async move {
         let start = |index: usize| {
-            let (config, disk) =
-                (low_memory_config(&cluster, index), Box::new(disks[index].clone()));
+            let config = low_memory_config(&cluster, index);
+            let disk = Box::new(disks[index].clone());
             runtime::spawn(async move { Node::start(config, disk).await.unwrap() })
         };
-        let (one, two) = (start(0), start(1));
+        let one = start(0);
+        let two = start(1);
         let nodes = [one.await.unwrap(), two.await.unwrap()];
         serving(&[&nodes[0], &nodes[1]]).await;
         let all = scrub(&nodes[0]).await;
@@ -180,7 +184,8 @@ fn unrepairable_values_are_reported_and_can_be_overwritten() {
 #[test]
 fn a_read_is_retried_while_all_replicas_return_corrupt_data() {
     runtime::block_on(async {
-        let (cluster, disks) = (cluster(3, 1), [(); 3].map(|()| MemoryDisk::new()));
+        let cluster = cluster(3, 1);
+        let disks = [(); 3].map(|()| MemoryDisk::new());
         let start = |index: usize| {
             let disk = Box::new(disks[index].clone());
             runtime::spawn(Node::start(low_memory_config(&cluster, index), disk))

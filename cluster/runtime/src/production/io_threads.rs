@@ -89,7 +89,8 @@ impl IoThreads {
         let Some(thread) = self.0.iter().min_by_key(|it| Arc::strong_count(&it.sockets)) else {
             return Ok(stream);
         };
-        let (local, (socket, peer)) = (stream.local_addr()?, stream.into_plain()?);
+        let local = stream.local_addr()?;
+        let (socket, peer) = stream.into_plain()?;
         let (pipe, reader, writer) = Pipe::open(&thread.queues);
         let counted = Arc::clone(&thread.sockets);
         let job = Job { socket: socket.into_std()?, peer, handshake, pipe, counted };
@@ -100,8 +101,8 @@ impl IoThreads {
 
 impl IoThread {
     fn start(number: usize) -> io::Result<IoThread> {
-        let ((jobs, mut received), queues) =
-            (mpsc::unbounded_channel::<Job>(), Arc::<Queues>::default());
+        let (jobs, mut received) = mpsc::unbounded_channel::<Job>();
+        let queues = Arc::<Queues>::default();
         let [on_io, on_node] = [(); 2].map(|()| Arc::clone(&queues));
         thread::Builder::new().name(format!("{IO_THREAD_PREFIX}{number}")).spawn(move || {
             block_on(async {

@@ -154,7 +154,8 @@ impl Clock {
             return self.anchor_true_ns + count;
         }
         // Divide first to avoid overflow.
-        let (millions, rest) = (count / self.rate(), count % self.rate());
+        let millions = count / self.rate();
+        let rest = count % self.rate();
         self.anchor_true_ns + millions * MILLION + (rest * MILLION).div_ceil(self.rate())
     }
 
@@ -193,7 +194,8 @@ impl Clock {
 
     #[inline(never)]
     fn drifted_count_ns(&self, elapsed_ns: u64) -> u64 {
-        let (millions, rest) = (elapsed_ns / MILLION, elapsed_ns % MILLION);
+        let millions = elapsed_ns / MILLION;
+        let rest = elapsed_ns % MILLION;
         self.anchor_count_ns + millions * self.rate() + rest * self.rate() / MILLION
     }
 

@@ -32,7 +32,8 @@ pub struct Event {
 
 impl fmt::Display for Event {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (seconds, nanos) = (self.at_ns / 1_000_000_000, self.at_ns % 1_000_000_000);
+        let seconds = self.at_ns / 1_000_000_000;
+        let nanos = self.at_ns % 1_000_000_000;
         write!(formatter, "{seconds:>5}.{nanos:09} node {} {:<12} ", self.node, self.kind)?;
         formatter.write_str(&self.detail)
     }
@@ -296,7 +297,8 @@ impl RollingHash {
             let mixed = (self.lanes[lane] ^ !words[lane]).wrapping_mul(MULTIPLIER);
             mixed ^ (mixed >> 29)
         });
-        let (a, c) = (a.wrapping_add(b), c.wrapping_add(d));
+        let a = a.wrapping_add(b);
+        let c = c.wrapping_add(d);
         self.lanes = [b.rotate_left(13) ^ c, c, d.rotate_left(41) ^ a, a];
     }
 

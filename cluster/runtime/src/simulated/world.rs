@@ -63,7 +63,8 @@ impl World {
 
     #[inline]
     pub(crate) fn this_node(&self) -> &'static Node {
-        let (nodes, madsim_id) = (self.nodes.borrow(), madsim::plugin::node());
+        let nodes = self.nodes.borrow();
+        let madsim_id = madsim::plugin::node();
         let index = nodes.binary_search_by_key(&madsim_id, |node| node.madsim_id);
         nodes[index.expect("every madsim node comes from simulated::create_node")]
     }
@@ -86,7 +87,8 @@ impl World {
 
 /// Creates the simulation state for this thread. Must be called by the supervisor's task.
 pub(crate) fn begin(seed: u64) {
-    let (supervisor, madsim_id) = (NodeId::SUPERVISOR, madsim::plugin::node());
+    let supervisor = NodeId::SUPERVISOR;
+    let madsim_id = madsim::plugin::node();
     let clock = Clock::default();
     let node = Node::new(seed, supervisor, madsim_id, "world", SUPERVISOR_ADDRESS, clock);
     let time = TimeHandle::current();

@@ -165,7 +165,8 @@ fn killing_partitioned_peer_leaves_connection_half_open() {
         let (mut reader, mut writer) = connect().await;
         network::partition(&[supervisor()], &[echo]);
         simulated::kill(echo, Kill::Process);
-        let (minute, hour) = (Duration::from_secs(60), Duration::from_secs(3600));
+        let minute = Duration::from_secs(60);
+        let hour = Duration::from_secs(3600);
         timeout(minute, reader.read(&mut BytesMut::new())).await.unwrap_err();
 
         // After healing, the host no longer knows the connection, so the next write gets a reset.

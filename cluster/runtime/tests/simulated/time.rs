@@ -32,7 +32,8 @@ fn ticks_are_multiples_of_their_period() {
     with_echo(|_| async {
         for (work_ms, period_ms) in [(7, 50), (0, 50), (130, 100), (1, 250)] {
             sleep(Duration::from_millis(work_ms)).await;
-            let (before_us, period_us) = (clock::monotonic_us(), period_ms * 1_000);
+            let before_us = clock::monotonic_us();
+            let period_us = period_ms * 1_000;
             next_tick(Duration::from_millis(period_ms)).await;
             let late_us = clock::monotonic_us() - (before_us / period_us + 1) * period_us;
             assert!(late_us <= 1, "{late_us} us");
@@ -45,7 +46,8 @@ fn sleeps_follow_clock_drift() {
     static TRUE_NS: AtomicU64 = AtomicU64::new(0);
     finish(simulated::run(1, || async {
         let node = create_node("fast", ip(3), || async {
-            let (true_ns, local_us) = (now_ns(), clock::monotonic_us());
+            let true_ns = now_ns();
+            let local_us = clock::monotonic_us();
             sleep(Duration::from_secs(10)).await;
             assert_eq!((clock::monotonic_us() - local_us) / 10, 1_000_000);
             TRUE_NS.store(now_ns() - true_ns, Ordering::Relaxed);
@@ -94,7 +96,8 @@ fn suspend_stops_sleeps_but_not_monotonic_clock() {
     const HOUR_S: u64 = 3_600;
     finish(simulated::run(1, || async {
         let node = create_node("laptop", ip(3), || async {
-            let (true_ns, local_us) = (now_ns(), clock::monotonic_us());
+            let true_ns = now_ns();
+            let local_us = clock::monotonic_us();
             sleep(Duration::from_secs(10)).await;
             LOCAL_S.store((clock::monotonic_us() - local_us) / 1_000_000, Ordering::Relaxed);
             TRUE_S.store((now_ns() - true_ns) / 1_000_000_000, Ordering::Relaxed);

@@ -31,7 +31,8 @@ fn many_changes_call_for_a_checkpoint_above_a_limit() {
 
 #[test]
 fn a_dead_segment_beats_the_best_cost_benefit_ratio() {
-    let (dead, old) = (candidate(2, 0, 0), candidate(1, 500, 1_000_000));
+    let dead = candidate(2, 0, 0);
+    let old = candidate(1, 500, 1_000_000);
     assert_eq!(choose(&[old, dead], 1, 5_000), [2]);
     let halves = [1, 2, 3].map(|segment| candidate(segment, 500, 1));
     assert_eq!(choose(&halves, 1_000, 5_000), [1, 2], "each frees half of its size");

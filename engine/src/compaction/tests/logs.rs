@@ -35,7 +35,8 @@ impl Log {
             while engine.poll(&mut Context::from_waker(Waker::noop()), &mut Vec::new()).is_ready() {
             }
         }
-        let (tier, eviction) = (Tier::BackedByLog, Eviction::Fifo);
+        let tier = Tier::BackedByLog;
+        let eviction = Eviction::Fifo;
         let mut store =
             Store::new(StoreOptions { tier, memory_bytes_max: 0, eviction, slot_of: |_| 0 });
         store.track_changes(&[SLOTS]);
@@ -241,7 +242,9 @@ fn space_is_granted_if_less_than_half_of_the_stale_bytes_are_reclaimable() {
 #[test]
 fn retired_segments_are_not_counted_as_used() {
     let Log { mut engine, store } = Log::new(6, 0);
-    let (_pin, start, upto) = (engine.pin(), engine.mark(), engine.durable());
+    let _pin = engine.pin();
+    let start = engine.mark();
+    let upto = engine.durable();
     engine.commit_checkpoint(Checkpoint { start, upto, aside_upto: 0, victims: vec![1, 2] });
     while engine.poll(&mut Context::from_waker(Waker::noop()), &mut Vec::new()).is_ready() {}
     assert_eq!(engine.retired_count(), 2);
@@ -267,7 +270,8 @@ fn a_replay_is_long_above_a_limit() {
         let mut large = Log::new(0, 0);
         large.store.set_memory_bytes_max(budget);
         for number in 0..1_100_u32 {
-            let (key, pointer) = (number.to_le_bytes().repeat(16_377), Location::default());
+            let key = number.to_le_bytes().repeat(16_377);
+            let pointer = Location::default();
             large.store.put_pointer(0, &key, 0, 1, 0, (pointer, 0)); // 64 KiB in a page.
         }
         large
@@ -282,7 +286,8 @@ fn live_data_is_relocated_once() {
     let mut batch = BatchBuilder::new(&[]);
     batch.put(b"dead", b"old", 0);
     batch.put(&0_u32.to_le_bytes(), b"value", 0);
-    let (batch, pointer) = (batch.finish(), Location { segment: 2, offset: 500, size: 100 });
+    let batch = batch.finish();
+    let pointer = Location { segment: 2, offset: 500, size: 100 };
     store.put_pointer(0, &0_u32.to_le_bytes(), 5, 2, 0, (pointer, 1));
     let page = Location { segment: 1, offset: 0, size: 64 };
     let mut copied = 0;

@@ -67,7 +67,8 @@ fn an_operation_in_flight_keeps_the_directory_locked() {
         return writeln!(io::stderr(), "skipped: io_uring cannot be used here").unwrap();
     };
     let path = std::env::temp_dir().join(format!("evenkeel-under-way-{}", std::process::id()));
-    let (directory, area) = (Directory::open(&path).unwrap(), Area::Segment(1));
+    let directory = Directory::open(&path).unwrap();
+    let area = Area::Segment(1);
     let pipe = path.join(AreaName(area).to_string());
     mkfifoat(CWD, &pipe, Mode::RWXU).unwrap();
     let file = directory.file(area).unwrap();

@@ -44,7 +44,10 @@ struct LogBuilder {
 
 impl LogBuilder {
     fn new() -> LogBuilder {
-        let (cluster, node, incarnation, incarnation_start) = (7, 3, 1, 1);
+        let cluster = 7;
+        let node = 3;
+        let incarnation = 1;
+        let incarnation_start = 1;
         LogBuilder {
             segments: vec![Vec::new()],
             superblock: Superblock {
@@ -83,7 +86,8 @@ impl LogBuilder {
         let tail @ Tail { segment, offset, .. } = tail_of(self.here());
         let number: u64 =
             word.trim_matches(|sign: char| !sign.is_ascii_digit()).parse().unwrap_or(0);
-        let (superblock, writer) = (&mut self.superblock, &mut self.writer);
+        let superblock = &mut self.superblock;
+        let writer = &mut self.writer;
         match word.split('=').next().unwrap() {
             "|" => {
                 self.segments.push(Vec::new());
@@ -127,8 +131,8 @@ impl LogBuilder {
     }
 
     fn chunk(&mut self, sequence: u64, has: impl Fn(char) -> bool) -> Vec<u8> {
-        let (mut writer, mut cursor) =
-            (self.writer, Cursor { sequence: sequence - 1, ..self.here() });
+        let mut writer = self.writer;
+        let mut cursor = Cursor { sequence: sequence - 1, ..self.here() };
         writer.node += u64::from(has('n'));
         writer.cluster += u64::from(has('c'));
         writer.incarnation += u64::from(has('i'));
@@ -138,12 +142,14 @@ impl LogBuilder {
             WriteBuffer::new(writer, Packer::new(false, None), BLOCK_SIZE, cursor);
         write_buffer.open_chunk(cursor.segment);
         let payload = &vec![1; if has('+') || has('/') { 5_000 } else { 1_500 }];
-        let (kind, stamp) = (RecordKind::Item, [0, 0]);
+        let kind = RecordKind::Item;
+        let stamp = [0, 0];
         let record =
             Record { kind, stream: sequence as u32, position: 0, stamp, commit: 0, payload };
         let location = write_buffer.push(&record);
         self.wanted.extend(has('w').then_some(location));
-        let (durable, mut writes) = (if has('?') { 0 } else { sequence - 1 }, Vec::new());
+        let durable = if has('?') { 0 } else { sequence - 1 };
+        let mut writes = Vec::new();
         write_buffer.start_group(durable, self.is_recycled, u64::MAX, &mut writes);
         if !writer.cold {
             self.cursor = write_buffer.cursor();
@@ -158,7 +164,8 @@ impl LogBuilder {
     }
 
     fn recover(&self) -> String {
-        let (disk, mut sizes) = (MemoryDisk::new(), Vec::new());
+        let disk = MemoryDisk::new();
+        let mut sizes = Vec::new();
         for (segment, bytes) in (1..).zip(&self.segments) {
             disk.put(Area::Segment(segment), bytes.len() as u64);
             disk.overwrite(Area::Segment(segment), 0, bytes);
@@ -174,7 +181,8 @@ impl LogBuilder {
         let mut text = format!("{:?} {sequence} at {segment}:{}", recorder.records, offset / BLOCK);
         for DamagedRange { segment, offset, size, first, last, acknowledged } in found.damaged {
             let what = if acknowledged { "lost" } else { "unexplained" };
-            let (block, count) = (offset / BLOCK, size / BLOCK);
+            let block = offset / BLOCK;
+            let count = size / BLOCK;
             write!(text, ", {what} {}-{} at {segment}:{block}+{count}", first.0, last.0).unwrap();
         }
         text.extend(found.torn.then_some(", torn"));

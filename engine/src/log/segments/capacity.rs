@@ -177,7 +177,8 @@ impl Segments {
     /// Adapts the reserve and the segment size to the log's size. Returns whether more space is to
     /// be preallocated than before.
     pub(in crate::log) fn adjust_reserve(&mut self) -> bool {
-        let (preallocated, log_bytes) = (self.preallocated(), self.allocated_bytes);
+        let preallocated = self.preallocated();
+        let log_bytes = self.allocated_bytes;
         let Some(reserve) = self.reserve.as_mut().filter(|_| !self.is_exhausted) else {
             return false;
         };

@@ -23,7 +23,8 @@ fn put_root(store: &mut Store, key: u8, id: u64, expires_at_ms: u64) {
 }
 
 fn edit(table: &mut OpenTable<'_>, model: &mut Chunks, below: &mut impl FnMut(usize) -> usize) {
-    let (number, bytes) = (below(20) as u64, vec![below(256) as u8; below(60) * below(60)]);
+    let number = below(20) as u64;
+    let bytes = vec![below(256) as u8; below(60) * below(60)];
     match (below(8), model.get_mut(&number)) {
         (0, _) => assert_eq!(table.remove(number), model.remove(&number).is_some()),
         (2.., Some(chunk)) => {
@@ -62,7 +63,9 @@ fn check(store: &Store, model: &BTreeMap<u8, (u64, Chunks)>) {
 #[test]
 fn a_table_lasts_as_long_as_its_root() {
     for eviction in Eviction::ALL {
-        let (mut store, mut model, mut seed) = (store(*eviction), BTreeMap::new(), 1_u64);
+        let mut store = store(*eviction);
+        let mut model = BTreeMap::new();
+        let mut seed = 1_u64;
         let below = &mut |limit: usize| {
             seed = hash(&seed.to_le_bytes());
             (seed >> 20) as usize % limit
@@ -77,7 +80,8 @@ fn a_table_lasts_as_long_as_its_root() {
                 store.set_memory_bytes_max(BUDGET);
             }
             model.retain(|key, _| store.peek(0, &[*key]).is_some());
-            let (key, verb) = (below(40) as u8, below(30));
+            let key = below(40) as u8;
+            let verb = below(30);
             let (id, mut chunks) = model.remove(&key).unwrap_or((step, Chunks::new()));
             match verb {
                 0 => _ = store.remove(0, &[key]),

@@ -155,7 +155,8 @@ fn new_keys_get_the_memory_of_flushed_ones_before_the_sweep_frees_it() {
 #[test]
 fn the_id_of_a_flushed_table_gets_an_empty_table() {
     let mut store = new(u64::MAX, Eviction::Fifo);
-    let (key, root) = (0_u32.to_le_bytes(), 9_u64.to_le_bytes());
+    let key = 0_u32.to_le_bytes();
+    let root = 9_u64.to_le_bytes();
     let root = (&root[..], ValueType::STRING.with_chunks(true));
     put(&mut store, 1, 1, 0);
     for number in 0..2 {

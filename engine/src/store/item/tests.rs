@@ -9,7 +9,8 @@ fn any_header() -> impl Strategy<Value = (Header, Vec<u8>, Vec<u8>)> {
     let policy = (0..=USAGE, 0..GENERATION_COUNT, any::<bool>());
     (key, value, any::<u64>(), prop_oneof![Just(0), any::<u64>()], location, policy).prop_map(
         |(key, value, version, expires_at_ms, [segment, offset, size, operation], policy)| {
-            let (key, value) = (vec![b'k'; key], vec![b'v'; value]);
+            let key = vec![b'k'; key];
+            let value = vec![b'v'; value];
             let pointer = ValuePointer { location: Location { segment, offset, size }, operation };
             let header = Header::new(&key, value.len(), version, expires_at_ms, pointer);
             let (usage, generation, is_changed) = policy;

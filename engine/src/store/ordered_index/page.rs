@@ -112,7 +112,8 @@ impl Page {
         &self,
         mut visit: impl FnMut(&[u8]) -> ControlFlow<()>,
     ) -> ControlFlow<()> {
-        let (mut keys, mut ends) = (Vec::new(), vec![0]);
+        let mut keys = Vec::new();
+        let mut ends = vec![0];
         self.walk(|key| {
             keys.extend_from_slice(key);
             ends.push(keys.len());
@@ -125,7 +126,8 @@ impl Page {
     /// off only the last key, so that sequential insertion leaves pages full. Returns `None` if
     /// there is only one key.
     pub(super) fn split(&mut self, is_last: bool) -> Option<(Box<[u8]>, Page)> {
-        let (mut key, mut at) = (Vec::new(), 0);
+        let mut key = Vec::new();
+        let mut at = 0;
         while let Some(entry) = self.entry(at) {
             self.decode_key(&mut key, entry);
             let is_upper_half = self.size() / 2 <= at && !is_last;
@@ -147,7 +149,8 @@ impl Page {
     /// Appends the keys of `upper`, which must all sort after this page's keys.
     pub(super) fn append(&mut self, upper: &Page) {
         let Some(first) = upper.entry(0) else { return };
-        let (mut last, mut at) = (Vec::new(), 0);
+        let mut last = Vec::new();
+        let mut at = 0;
         while let Some(entry) = self.entry(at) {
             self.decode_key(&mut last, entry);
             at = entry.end;
@@ -160,7 +163,8 @@ impl Page {
     }
 
     fn find(&self, key: &[u8]) -> Position {
-        let (mut at, mut shared) = (0, 0);
+        let mut at = 0;
+        let mut shared = 0;
         while let Some(entry) = self.entry(at) {
             let (side, common) = match entry.shared.cmp(&shared) {
                 // This entry matches its predecessor at the byte where the search key is larger.
@@ -168,7 +172,8 @@ impl Page {
                 // This entry is larger than its predecessor at a byte where the search key matches.
                 Ordering::Less => (Ordering::Greater, entry.shared),
                 Ordering::Equal => {
-                    let (theirs, ours) = (&self.0[entry.rest..entry.end], &key[shared..]);
+                    let theirs = &self.0[entry.rest..entry.end];
+                    let ours = &key[shared..];
                     let common = common_size(theirs, ours);
                     (theirs.get(common).cmp(&ours.get(common)), shared + common)
                 }
@@ -189,14 +194,16 @@ impl Page {
         if let [shared @ ..0x80, size @ ..0x80, ..] = *left {
             // Fast path: both varints have one byte.
             let rest = start + 2;
-            let (shared, size) = (usize::from(shared), usize::from(size));
+            let shared = usize::from(shared);
+            let size = usize::from(size);
             return Some(Entry { start, shared, rest, end: rest + size });
         }
         if left.is_empty() {
             return None;
         }
         let mut number = || varint::read(&mut left).expect("a page has whole entries") as usize;
-        let (shared, size) = (number(), number());
+        let shared = number();
+        let size = number();
         let rest = self.0.len() - left.len();
         Some(Entry { start, shared, rest, end: rest + size })
     }
@@ -212,7 +219,8 @@ impl Page {
         if self.0.capacity() < size {
             self.0.reserve_exact(size + SPARE_SIZE - self.size());
         }
-        let (old, end) = (self.size(), range.start + new.len());
+        let old = self.size();
+        let end = range.start + new.len();
         self.0.resize(old.max(size), 0);
         self.0.copy_within(range.end..old, end);
         self.0[range.start..end].copy_from_slice(new);

@@ -78,7 +78,8 @@ struct Pages(BTreeMap<(u32, u32), Vec<u8>>);
 
 impl Pages {
     fn add(&mut self, page: &[u8]) -> Location {
-        let (segment, offset) = (1_000_000, self.0.len() as u32);
+        let segment = 1_000_000;
+        let offset = self.0.len() as u32;
         self.0.insert((segment, offset), page.to_vec());
         Location { segment, offset, size: page.len() as u32 }
     }
@@ -144,7 +145,8 @@ fn step(store: &mut Store, pages: &mut Pages, number: u64, key: &[u8], step: Ste
         Step::Move => {
             if let Some(from) = store.value_pointer(slot, key) {
                 let before = store.peek(slot, key).unwrap();
-                let (version, size) = (before.version, before.size);
+                let version = before.version;
+                let size = before.size;
                 assert!(!store.move_value_pointer(
                     slot,
                     key,
@@ -159,7 +161,8 @@ fn step(store: &mut Store, pages: &mut Pages, number: u64, key: &[u8], step: Ste
         }
         Step::Fill => {
             if let Some(found) = store.peek(slot, key) {
-                let (version, size) = (found.version, found.size as usize);
+                let version = found.version;
+                let size = found.size as usize;
                 store.fill(slot, key, version, &vec![version as u8; size]);
             }
         }
@@ -220,7 +223,8 @@ proptest! {
 
 #[test]
 fn a_key_that_changes_often_is_one_change() {
-    let (mut store, mut pages) = (new(u64::MAX), Pages::default());
+    let mut store = new(u64::MAX);
+    let mut pages = Pages::default();
     let put = |store: &mut Store, number| {
         store.put(0, b"\0", b"value", number, 0, Some(pointer_at(number)));
     };
@@ -238,7 +242,8 @@ fn a_key_that_changes_often_is_one_change() {
 /// become part of a base.
 #[test]
 fn a_slice_counts_until_it_is_lost() {
-    let (mut store, mut pages) = (new(u64::MAX), Pages::default());
+    let mut store = new(u64::MAX);
+    let mut pages = Pages::default();
     (1..4).for_each(|number| {
         store.put(0, &[0, number as u8], b"", number, 0, Some(pointer_at(number)))
     });
@@ -258,7 +263,8 @@ fn a_slice_counts_until_it_is_lost() {
 /// being counted.
 #[test]
 fn slices_outpace_concurrent_writes() {
-    let (mut store, mut pages) = (new(u64::MAX), Pages::default());
+    let mut store = new(u64::MAX);
+    let mut pages = Pages::default();
     let mut numbers = 0_u32..;
     let mut put = |store: &mut Store, count| {
         for number in numbers.by_ref().take(count) {
@@ -288,7 +294,8 @@ fn a_large_slot_is_cleared_in_steps() {
     for number in 0..20_000_u32 {
         store.put_pointer(0, &(number << 8).to_le_bytes(), 0, 1, 0, pointer_at(1));
     }
-    let (mut slots, mut lens) = (SHARDS[0].clone(), Vec::new());
+    let mut slots = SHARDS[0].clone();
+    let mut lens = Vec::new();
     while !slots.is_empty() {
         store.clear_some(&mut slots);
         lens.push(store.len());
@@ -299,7 +306,8 @@ fn a_large_slot_is_cleared_in_steps() {
 /// The keys of a shard that is loaded late evict values of shards loaded earlier.
 #[test]
 fn restored_keys_are_within_the_budget() {
-    let (mut store, mut pages) = (new(u64::MAX), Pages::default());
+    let mut store = new(u64::MAX);
+    let mut pages = Pages::default();
     for number in 0..30 {
         store.put(0, &[0, number], b"", 1, 0, Some(pointer_at(1)));
     }
@@ -318,10 +326,12 @@ fn restored_keys_are_within_the_budget() {
 
 #[test]
 fn a_malformed_list_or_page_is_rejected() {
-    let (mut store, mut pages) = (new(u64::MAX), Pages::default());
+    let mut store = new(u64::MAX);
+    let mut pages = Pages::default();
     store.put(0, b"\0", b"value", 1, 9, Some(pointer_at(1)));
     assert!(pages.write(&mut store, 10, 0));
-    let (list, page) = (store.page_list(&SHARDS[0]), pages.0.pop_first().unwrap().1);
+    let list = store.page_list(&SHARDS[0]);
+    let page = pages.0.pop_first().unwrap().1;
     for size in 0..list.len() {
         assert_eq!(new(u64::MAX).adopt_pages(&SHARDS[0], &list[..size]), None);
     }

@@ -95,7 +95,8 @@ impl Auto {
 
     /// Records a lookup of a sampled key. `size` is its item size if the real cache holds it.
     pub(super) fn record_lookup(&mut self, hash: u64, size: Option<u32>) {
-        let (hash, mut outcomes) = (self.in_sample(hash), [false; CANDIDATES.len()]);
+        let hash = self.in_sample(hash);
+        let mut outcomes = [false; CANDIDATES.len()];
         if size.is_none() {
             self.refills.record_miss(hash);
         }

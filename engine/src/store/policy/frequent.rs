@@ -25,8 +25,8 @@ impl FrequentKeys {
     }
 
     pub(super) fn add(&mut self, hash: u64) {
-        let (bucket, fingerprint) =
-            (&mut self.buckets[hash as usize % BUCKET_COUNT], (hash >> 32) as u32);
+        let bucket = &mut self.buckets[hash as usize % BUCKET_COUNT];
+        let fingerprint = (hash >> 32) as u32;
         if bucket.fingerprint == fingerprint || bucket.count == 0 {
             *bucket = Bucket { fingerprint, count: bucket.count + 1 };
         } else {

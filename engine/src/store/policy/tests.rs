@@ -173,7 +173,8 @@ fn passing_keys() -> impl Iterator<Item = u64> {
 fn s3_fifo_and_lfu_resist_scans() {
     let keys = popular_keys_and_scans;
     let of = |eviction| hits(eviction, 1000, keys());
-    let (fifo, lru) = (of(Eviction::Fifo), of(Eviction::Lru));
+    let fifo = of(Eviction::Fifo);
+    let lru = of(Eviction::Lru);
     for (name, hits) in [("s3-fifo", of(Eviction::S3Fifo)), ("lfu", of(Eviction::Lfu))] {
         assert!(fifo + 6000 < hits && lru + 3000 < hits, "{name}: {hits}, {fifo}, {lru}");
     }
@@ -209,7 +210,8 @@ fn young_is_examined_once_it_exceeds_its_share() {
 
 #[test]
 fn lfu_keeps_the_more_frequent_of_candidate_and_rival() {
-    let (candidate, rival) = (spread(1), spread(2));
+    let candidate = spread(1);
+    let rival = spread(2);
     let decision = |count| {
         let mut policy = Policy::of(Eviction::Lfu);
         policy.admit(candidate, 100);

@@ -11,7 +11,8 @@ use crate::store::change::SPARED_MOVES_MAX;
 const BUDGET: u64 = 256 << 10;
 
 fn store(policy: &str, memory_bytes_max: u64) -> Store {
-    let (tier, eviction) = (Tier::MemoryOnly, Eviction::default());
+    let tier = Tier::MemoryOnly;
+    let eviction = Eviction::default();
     let mut store = Store::new(StoreOptions { tier, memory_bytes_max, eviction, slot_of: |_| 0 });
     store.set_eviction_policy(EvictionPolicy::named(policy).unwrap());
     store

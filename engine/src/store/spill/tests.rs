@@ -32,7 +32,8 @@ fn pointer(number: u32) -> (Location, u32) {
 
 impl Keys {
     fn new(memory_bytes_max: u64) -> Keys {
-        let (tier, eviction) = (Tier::BackedByLog, Eviction::S3Fifo);
+        let tier = Tier::BackedByLog;
+        let eviction = Eviction::S3Fifo;
         let mut store = Store::new(StoreOptions { tier, memory_bytes_max, eviction, slot_of });
         store.track_changes(&[ALL]);
         Keys { store, pages: Vec::new() }
@@ -211,7 +212,8 @@ fn spilled_with_expiry(count: u32) -> Keys {
     let mut keys = Keys::new(0);
     keys.store.allow_extended_spill();
     for number in 0..count {
-        let (key, at_ms) = (number.to_string().into_bytes(), 1_000 + u64::from(number));
+        let key = number.to_string().into_bytes();
+        let at_ms = 1_000 + u64::from(number);
         keys.store.put_pointer(slot_of(&key), &key, 1_000, 7, at_ms, pointer(number));
     }
     keys.checkpoint();
@@ -272,7 +274,8 @@ fn a_segment_is_due_with_its_first_key_and_urgent_with_half_of_them() {
 
     store.begin_expiry_sweep(1);
     for number in 0..1_000 {
-        let (key, at_ms) = (number.to_string().into_bytes(), 1_000 + u64::from(number));
+        let key = number.to_string().into_bytes();
+        let at_ms = 1_000 + u64::from(number);
         if number < 900 {
             assert!(store.reload_expiring(slot_of(&key), &key, 1_000, 7, at_ms, pointer(number)));
         } else {

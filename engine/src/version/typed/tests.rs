@@ -78,7 +78,8 @@ fn replace(
     read: &VersionSet,
     value: Option<&'static str>,
 ) {
-    let (dot, timestamp) = (Dot { actor, counter: ms }, Timestamp::from_ms(ms));
+    let dot = Dot { actor, counter: ms };
+    let timestamp = Timestamp::from_ms(ms);
     let mut encoded = Vec::new();
     read.increments().encode(&mut encoded);
     set.reset_seen(&Increments::decode(encoded.into()).unwrap(), dot);
@@ -93,7 +94,8 @@ fn run(kind: Kind, steps: &[(usize, Step)]) -> Vec<(VersionSet, Copy)> {
     let mut replicas = vec![Copy::default(); REPLICA_COUNT];
     let mut states = vec![(VersionSet::default(), Copy::default())];
     for (ms, (index, step)) in (1..).zip(steps.iter().cloned()) {
-        let (mut own, stamp) = (replicas[index].clone(), (index as u64, ms));
+        let mut own = replicas[index].clone();
+        let stamp = (index as u64, ms);
         let recent = |pick: usize| &states[states.len() - 1 - pick % states.len().min(8)].1;
         match step {
             Step::Change(_, Change::Assign(_) | Change::Remove) if kind == Kind::String => (),

@@ -129,8 +129,10 @@ impl Cache {
     fn evict(&mut self, number: u64) {
         let version = self.latest.get(&number).copied().unwrap_or_default();
         if self.resident.remove(&number) && version != 0 {
-            let (key, value) = (key(number), value(number, version));
-            let (expires_at_ms, was_read) = (version % 3 * 1_000, true);
+            let key = key(number);
+            let value = value(number, version);
+            let expires_at_ms = version % 3 * 1_000;
+            let was_read = true;
             self.flash.admit(&Candidate { key: &key, value: &value, expires_at_ms, was_read });
         }
     }
@@ -240,8 +242,11 @@ fn runs(
     mut disturb: impl FnMut(&MemoryDisk, &mut Random),
 ) -> Result<Coverage, String> {
     let random = &mut Random::new(seed);
-    let (mut disk, mut boot) = (MemoryDisk::new(), 0);
-    let (mut latest, mut version, mut work) = (BTreeMap::new(), 0, Coverage::default());
+    let mut disk = MemoryDisk::new();
+    let mut boot = 0;
+    let mut latest = BTreeMap::new();
+    let mut version = 0;
+    let mut work = Coverage::default();
     let mut is_valid = false;
     for run in 0..count {
         if random.one_in(2) {
@@ -423,7 +428,8 @@ impl Disk for MisdirectingDisk {
 /// ones. Then deletes keys, restarts again and checks all reads. Returns the number of restarts
 /// that found keys.
 pub(crate) fn check_misdirected_reads(seed: u64) -> Result<u64, String> {
-    let (random, disk) = (&mut Random::new(seed), MemoryDisk::new());
+    let random = &mut Random::new(seed);
+    let disk = MemoryDisk::new();
     let cache = |disk: &MemoryDisk, flash, latest| Cache {
         disk: disk.clone(),
         flash,
@@ -546,7 +552,9 @@ fn keys_after_restart(seed: u64, change: impl FnOnce(&MemoryDisk)) -> u64 {
 fn killed_while_growing(seed: u64) -> MemoryDisk {
     let disk = MemoryDisk::new();
     let flash = open(&disk, options(seed, 0, 0, u64::MAX));
-    let (latest, resident, work) = (BTreeMap::new(), BTreeSet::new(), Coverage::default());
+    let latest = BTreeMap::new();
+    let resident = BTreeSet::new();
+    let work = Coverage::default();
     let mut cache = Cache { disk: disk.clone(), flash, latest, resident, version: 0, work };
     for number in 0..50 {
         assert!(cache.write(number, false).is_ok(), "the disk works");
@@ -561,7 +569,9 @@ fn killed_while_growing(seed: u64) -> MemoryDisk {
 fn check_fingerprints(seed: u64) -> Result<(), String> {
     let disk = MemoryDisk::new();
     let flash = open(&disk, options(seed, 0, 0, 0xff << 56));
-    let (latest, resident, work) = (BTreeMap::new(), BTreeSet::new(), Coverage::default());
+    let latest = BTreeMap::new();
+    let resident = BTreeSet::new();
+    let work = Coverage::default();
     let mut cache = Cache { disk, flash, latest, resident, version: 0, work };
     let random = &mut Random::new(seed);
     for _ in 0..6_000 {

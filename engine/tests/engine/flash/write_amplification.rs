@@ -28,7 +28,8 @@ pub(crate) fn open(disk: &MemoryDisk, segment_size: u64) -> Flash {
 }
 
 pub(crate) fn admit(flash: &mut Flash, key: u64, size: u64) {
-    let (key, value) = (&key.to_le_bytes(), &vec![0; size as usize]);
+    let key = &key.to_le_bytes();
+    let value = &vec![0; size as usize];
     flash.admit(&Candidate { key, value, expires_at_ms: 0, was_read: true });
     settle(flash);
 }

@@ -86,7 +86,9 @@ fn options() -> Options {
 }
 
 fn record(position: u64, payload: &[u8]) -> Record<'_> {
-    let (kind, stream, stamp) = (RecordKind::Entry, 1, [1, 2]);
+    let kind = RecordKind::Entry;
+    let stream = 1;
+    let stamp = [1, 2];
     Record { kind, stream, position, stamp, commit: 0, payload }
 }
 
@@ -169,7 +171,8 @@ impl Disk for Recording {
 
 #[test]
 fn only_a_series_of_small_commits_is_padded() {
-    let (dir, recorded) = (TempDir::new("padding"), Rc::new(RefCell::default()));
+    let dir = TempDir::new("padding");
+    let recorded = Rc::new(RefCell::default());
     let disk = Box::new(Recording(open_disk(&dir.0).unwrap(), Rc::clone(&recorded)));
     let options = Options { compress: false, ..options() };
     block_on(async {
@@ -218,9 +221,11 @@ fn completions(disk: &mut dyn Disk, count: u8) -> Vec<Completion> {
 #[test]
 fn a_flood_of_operations_of_every_class_completes() {
     const COUNT: u8 = 250;
-    let (area, offset) = (Area::Segment(1), |block: u8| u64::from(block) * BLOCK_SIZE as u64);
+    let area = Area::Segment(1);
+    let offset = |block: u8| u64::from(block) * BLOCK_SIZE as u64;
     let write = |block: u8| {
-        let (offset, mut buffer) = (offset(block), Buffer::zeroed(BLOCK_SIZE));
+        let offset = offset(block);
+        let mut buffer = Buffer::zeroed(BLOCK_SIZE);
         buffer.fill(block + 1);
         match block % 4 {
             0 => Operation::Commit { area, offset, buffer },

@@ -33,7 +33,9 @@ fn a_log_survives_repeated_power_loss() {
 #[test]
 #[ignore = "ci"]
 fn compaction_survives_repeated_power_loss() {
-    let (mut checkpoints, mut recycled, mut compressed) = (0, 0, 0);
+    let mut checkpoints = 0;
+    let mut recycled = 0;
+    let mut compressed = 0;
     for seed in 1..=32 {
         let work = kv::check_compaction(Encoding::of(seed), seed);
         let work = work.unwrap_or_else(|error| panic!("{error}"));

@@ -101,7 +101,9 @@ fn recovery_flushes_the_last_segment_of_the_main_stream() {
 fn the_cold_stream_does_not_take_the_first_segment_of_the_main_stream() {
     let mut random = Random::new(16);
     let (disk, mut run) = fresh();
-    let (kind, stamp, payload) = (RecordKind::Page, [0, 0], &[7; 6000]);
+    let kind = RecordKind::Page;
+    let stamp = [0, 0];
+    let payload = &[7; 6000];
     let record = Record { kind, stream: 1, position: 0, stamp, commit: 0, payload };
     for _ in 0..20 {
         run.engine.append_cold(&record).expect("free space");
@@ -140,7 +142,9 @@ fn a_spare_segment_stays_fresh_through_a_crash() {
 fn a_cold_segment_without_its_first_block_is_not_treated_as_spare() {
     let (disk, mut run) = fresh();
     run.append_payload(b"first").expect("free space");
-    let (kind, stamp, payload) = (RecordKind::Moved, [0, 0], &[7; 6000]);
+    let kind = RecordKind::Moved;
+    let stamp = [0, 0];
+    let payload = &[7; 6000];
     let record = Record { kind, stream: 1, position: 0, stamp, commit: 0, payload };
     let [_, last] = [(); 2].map(|()| run.engine.append_cold(&record).expect("free space").1);
     drive(run.engine.close()).expect("the disk has power").expect("no disk faults");
@@ -344,7 +348,10 @@ fn pages_are_exempt_from_the_pending_limit() {
     let (_, mut run) = fresh();
     let payload = [1; 16 * 1024];
     let mut append = |kind| {
-        let (stream, position, stamp, commit) = (1, 0, [0, 0], 0);
+        let stream = 1;
+        let position = 0;
+        let stamp = [0, 0];
+        let commit = 0;
         let record = Record { kind, stream, position, stamp, commit, payload: &payload };
         run.engine.append_cold(&record).map(drop)
     };
@@ -361,7 +368,8 @@ fn the_log_stays_within_its_limit() {
     let limited = Options { log_size_max: limit, ..options() };
     let disk = MemoryDisk::new();
     let (engine, ..) = open(&disk, limited).expect("the disk has power").expect("an empty disk");
-    let (mut run, mut random) = (Run::new(engine, History::default()), Random::new(7));
+    let mut run = Run::new(engine, History::default());
+    let mut random = Random::new(7);
     let error = loop {
         if let Err(error) = run.append(&mut random) {
             break error;
@@ -381,7 +389,8 @@ fn granted_space_is_not_revoked_too_early() {
     let disk = MemoryDisk::new();
     let (engine, ..) =
         open(&disk, limited.clone()).expect("the disk has power").expect("an empty disk");
-    let (mut run, mut random) = (Run::new(engine, History::default()), Random::new(7));
+    let mut run = Run::new(engine, History::default());
+    let mut random = Random::new(7);
     while 8 * segment <= run.engine.free_space() {
         run.append(&mut random).expect("free space");
         run.settle().expect("no disk faults");
@@ -390,7 +399,8 @@ fn granted_space_is_not_revoked_too_early() {
     let disk = disk.power_cut(|_, _| false);
     let (mut engine, ..) =
         open(&disk, limited).expect("the disk has power").expect("an intact log");
-    let (before, low) = (engine.free_space(), 5 * segment);
+    let before = engine.free_space();
+    let low = 5 * segment;
     assert!(
         low <= before && before < 9 * segment,
         "{before} bytes are enough without the reservation"
@@ -466,7 +476,8 @@ fn a_log_cannot_be_created_twice() {
 fn oversized_records_and_invalid_options_are_rejected() {
     let (_disk, mut run) = fresh();
     let payload = vec![0; 2 * 1024 * 1024];
-    let (kind, stamp) = (RecordKind::Item, [0, 0]);
+    let kind = RecordKind::Item;
+    let stamp = [0, 0];
     let record = Record { kind, stream: 0, position: 0, stamp, commit: 0, payload: &payload };
     let error = run.engine.append(&record).expect_err("the record is too large").to_string();
     assert!(error.contains("2097152 bytes, the limit is"), "{error}");
@@ -506,7 +517,8 @@ fn as_format_1(disk: &MemoryDisk) {
         checksum
     };
     let segment = disk.bytes(Area::Segment(1));
-    let (mut offset, mut previous) = (0, 0_u32);
+    let mut offset = 0;
+    let mut previous = 0_u32;
     while offset < segment.len() && segment[offset + 4..offset + 8] == *b"EKCH" {
         let mut header = segment[offset..offset + 128].to_vec();
         let size = u32::from_le_bytes(*header[12..].first_chunk().expect("four bytes"));

@@ -23,7 +23,8 @@ fn crashed_log(encoding: Encoding) -> (MemoryDisk, usize) {
     let disk = MemoryDisk::new();
     let (engine, ..) =
         open(&disk, options(encoding)).expect("the disk has power").expect("an empty disk");
-    let (mut run, mut random) = (Run::new(engine, History::default()), Random::new(1));
+    let mut run = Run::new(engine, History::default());
+    let mut random = Random::new(1);
     while run.engine.log_segment() < 8 {
         run.work(&mut random, 1).expect("no disk faults");
     }
@@ -111,7 +112,8 @@ fn postponed_compaction_catches_up_when_another_program_fills_the_device() {
 #[test]
 fn crashes_during_a_provisional_checkpoint_use_no_space() {
     for (seed, encoding) in (0..8).map(|seed| (seed, Encoding::of(seed))) {
-        let ((mut disk, count), mut random) = (crashed_log(encoding), Random::new(seed));
+        let (mut disk, count) = crashed_log(encoding);
+        let mut random = Random::new(seed);
         for steps in 0.. {
             assert!(steps < 1_000, "seed {seed}: the checkpoint never takes effect");
             disk.limit_space(Some(0));

@@ -139,12 +139,14 @@ impl Replay for PageFetcher {
 fn a_segment_that_looks_blank_is_kept_while_it_has_a_page() {
     let mut first = Process::start(MemoryDisk::new());
     while first.commit(&[b"old"]).segment == 1 {}
-    let (kind, payload) = (RecordKind::Page, &b"page"[..]);
+    let kind = RecordKind::Page;
+    let payload = &b"page"[..];
     let record = Record { kind, stream: 1, position: 0, stamp: [0, 0], commit: 0, payload };
     let (_, page) = first.run.engine.append_cold(&record).expect("free space");
     first.checkpoint(Vec::new());
     assert!(first.run.engine.start_segment() < page.segment);
-    let (disk, area) = (first.kill(), Area::Segment(page.segment));
+    let disk = first.kill();
+    let area = Area::Segment(page.segment);
     disk.overwrite(area, BLOCK_SIZE, &disk.bytes(Area::Segment(1))[BLOCK_SIZE..]);
     let intact = disk.bytes(area);
     disk.overwrite(area, 0, NOISE);

@@ -80,7 +80,8 @@ fn put_all(keys: &mut ManagedLog, numbers: impl Iterator<Item = u32>) {
 /// Groups keys by write rate. Returns each group's key count and each of its keys' share of all
 /// writes.
 fn groups(key_count: usize) -> Vec<(f64, f64)> {
-    let (mut groups, mut start) = (Vec::new(), 0);
+    let mut groups = Vec::new();
+    let mut start = 0;
     while start < key_count {
         let end = key_count.min(start + 1 + start / 20);
         let rank = (start + 1 + end) as f64 / 2.0;
@@ -125,7 +126,8 @@ fn moved_at_least(groups: &[(f64, f64)], space: f64, main: f64) -> f64 {
 #[test]
 fn a_write_amplification_of_one_and_a_half_is_unreachable() {
     let least = [80_000, 10_000_000, 1_000_000_000].map(|key_count| {
-        let (groups, space) = (groups(key_count), key_count as f64 / 0.8);
+        let groups = groups(key_count);
+        let space = key_count as f64 / 0.8;
         let separated = moved_at_least(&groups, space, 0.0);
         let main_sizes = (1..=12).map(|percent| space / 100.0 * f64::from(percent));
         let one_stream = main_sizes.map(|main| 1.0 + moved_at_least(&groups, space, main));

@@ -20,7 +20,8 @@ const KEY_COUNT: u64 = 30_000;
 
 fn store(memory_bytes_max: u64) -> Store {
     let tier = Tier::MemoryOnly;
-    let (eviction, slot_of) = (Eviction::S3Fifo, |_: &[u8]| 7);
+    let eviction = Eviction::S3Fifo;
+    let slot_of = |_: &[u8]| 7;
     Store::new(StoreOptions { tier, memory_bytes_max, eviction, slot_of })
 }
 
@@ -92,7 +93,8 @@ fn check_memory(seed: u64) -> Result<(), String> {
         if number % 5 == 0 {
             store.remove(7, &key(seed, state >> 33 & 511));
         }
-        let (used, allocated) = (store.bytes_used(), store.allocated_bytes());
+        let used = store.bytes_used();
+        let allocated = store.allocated_bytes();
         if budget < used || used + (BASE_BYTES as u64) < allocated {
             return Err(format!("{used} of {budget} bytes are counted, {allocated} are allocated"));
         }
@@ -115,7 +117,8 @@ fn check_order(seed: u64) -> Result<(), String> {
         store.remove(7, &key(seed, mixed(number / 3)));
     }
     let mut last = Vec::new();
-    let (mut count, mut is_sorted) = (0, true);
+    let mut count = 0;
+    let mut is_sorted = true;
     store.walk_range((Unbounded, Unbounded), false, |_, key| {
         is_sorted &= last.as_slice() < key;
         last = key.to_vec();

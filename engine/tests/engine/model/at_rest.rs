@@ -67,7 +67,8 @@ fn write_some(
     let mut written = Vec::new();
     for position in 0..=random.below(8) {
         let payload = some_payload(random);
-        let (kind, stamp) = (RecordKind::Item, [1, 2]);
+        let kind = RecordKind::Item;
+        let stamp = [1, 2];
         let record = Record { kind, stream: 1, position, stamp, commit: 0, payload: &payload };
         let location = match random.one_in(3) {
             true => engine.append_cold(&record).map(|(_, location)| location),
@@ -201,7 +202,8 @@ pub(crate) fn check_forgery(seed: u64) -> Result<(), String> {
 pub(crate) fn check_rotation(seed: u64) -> Result<u64, String> {
     let random = &mut Random::new(seed);
     let (disk, history) = intact_log(Encoding::ENCRYPTED, random, 1 + seed % 2, 4);
-    let (old, new) = (encryption(1, 2).root, encryption(9, 7));
+    let old = encryption(1, 2).root;
+    let new = encryption(9, 7);
     let mut losses = 0;
     for completions in 0.. {
         let disk = disk.power_cut(|_, _| true);
@@ -294,10 +296,12 @@ pub(crate) fn check_compressed_live_bytes(seed: u64) -> Result<(), String> {
     while compaction::HEADROOM_LOW_SEGMENTS * SEGMENT_SIZE <= engine.free_space() {
         position += 1;
         let key = random.below(KEY_COUNT).to_le_bytes();
-        let (mut batch, value) = (BatchBuilder::new(&[]), [position as u8; VALUE_SIZE]);
+        let mut batch = BatchBuilder::new(&[]);
+        let value = [position as u8; VALUE_SIZE];
         batch.put(&key, &value, 0);
         let payload = batch.finish();
-        let (kind, stamp) = (RecordKind::Entry, [0, 0]);
+        let kind = RecordKind::Entry;
+        let stamp = [0, 0];
         let record = Record { kind, stream: 0, position, stamp, commit: 0, payload: &payload };
         let (_, location) = engine.append(&record).map_err(|error| error.to_string())?;
         if position % 64 == 0 {

@@ -254,7 +254,8 @@ fn check_failure(encoding: Encoding, seed: u64, kind: Kind, skip: u64) -> Result
     let mut run = Run::new(engine, History::default());
     disk.fail(kind, skip, io::ErrorKind::Other);
     let ended = run.work(&mut Random::new(seed), 20);
-    let (Run { mut engine, mut history, .. }, has_failed) = (run, !disk.will_fail());
+    let Run { mut engine, mut history, .. } = run;
+    let has_failed = !disk.will_fail();
     if ended.is_err() && !matches!(settle(&mut engine), Err(EngineError::Failed)) {
         return Err("the engine continued after a failure".to_owned());
     }

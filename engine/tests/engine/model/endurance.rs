@@ -51,7 +51,8 @@ impl Workload {
         let capacity = |segments| segments * SEGMENT_SIZE + 8 * 1024; // Plus the superblock.
         log.disk.limit_space(disk_segments.map(capacity));
         let mut random = Random::new(self.key_size as u64);
-        let (mut present, mut next) = (Vec::new(), 0);
+        let mut present = Vec::new();
+        let mut next = 0;
         let mut filled = 100;
         for round in 0..2 {
             while log.put(&self.key(next), self.value_size) {
@@ -97,7 +98,8 @@ impl Workload {
 /// Returns workloads with long keys, with tiny values and with ordinary sizes, spread over all hash
 /// slots or in one.
 pub(crate) fn workloads() -> impl Iterator<Item = Workload> {
-    let (spread, one) = (false, true);
+    let spread = false;
+    let one = true;
     let workloads = [
         (16, 4_000, 10, spread, false),
         (16, 4_000, 10, one, false),

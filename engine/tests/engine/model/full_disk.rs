@@ -8,7 +8,8 @@ use super::{Encoding, History, Random, Run, check_prefix, open, options};
 /// Checks that a log notices free disk space even while it needs no new segment. A checkpoint frees
 /// a few segments, too few for a node to accept writes, so no append triggers a retry.
 pub(crate) fn check_full_disk(encoding: Encoding, seed: u64) -> Result<(), String> {
-    let (mut random, disk) = (Random::new(seed), MemoryDisk::new());
+    let mut random = Random::new(seed);
+    let disk = MemoryDisk::new();
     let (engine, ..) =
         open(&disk, options(encoding)).ok_or("no power")?.map_err(|error| error.to_string())?;
     let mut run = Run::new(engine, History::default());
@@ -41,7 +42,8 @@ pub(crate) fn check_full_disk(encoding: Encoding, seed: u64) -> Result<(), Strin
 pub(crate) fn check_every_filling(encoding: Encoding, seed: u64) -> Result<u64, String> {
     const STEPS: u64 = 40;
     let check = |steps| {
-        let (random, disk) = (&mut Random::new(seed), MemoryDisk::new());
+        let random = &mut Random::new(seed);
+        let disk = MemoryDisk::new();
         let (engine, ..) =
             open(&disk, options(encoding)).ok_or("no power")?.map_err(|error| error.to_string())?;
         let mut run = Run::new(engine, History::default());

@@ -38,7 +38,8 @@ pub(crate) fn check_zeroed_ranges(encoding: Encoding, seed: u64) -> Result<(), S
                 opened.map(|(_, opened, _)| opened).map_err(|error| error.to_string())
             };
             if from <= to && found(true)? != found(false)? {
-                let (with, without) = (found(true), found(false));
+                let with = found(true);
+                let without = found(false);
                 return Err(format!(
                     "seed {seed}, {area:?} {from}..{to}: {with:?}, not {without:?}"
                 ));

@@ -156,7 +156,8 @@ impl KvModel {
         journal: Journal,
     ) -> Result<Option<KvModel>, String> {
         let shards = <[Shard; 2]>::default();
-        let (wanted, problem) = (Vec::new(), None);
+        let wanted = Vec::new();
+        let problem = None;
         let mut recovery = Recovery { store: store(), shards, begun: [true; 2], wanted, problem };
         let opened = drive(Engine::open(Box::new(disk.clone()), options(encoding), &mut recovery));
         let engine = match opened {
@@ -180,7 +181,8 @@ impl KvModel {
                 return Err(format!("an entry is missing after {}", shard.applied));
             }
         }
-        let (sequences, is_stopped) = (BTreeMap::new(), false);
+        let sequences = BTreeMap::new();
+        let is_stopped = false;
         let mut kv = KvModel { engine, store, shards, journal, sequences, is_stopped };
         let live = kv.store.live();
         kv.engine.release_unneeded(|segment| live.contains_key(&segment));
@@ -277,7 +279,8 @@ impl KvModel {
         let payload = batch.finish();
         let position = self.journal.writes[number].len() as u64 + 1;
         let commit = self.shards[number].applied;
-        let (kind, stream) = (RecordKind::Entry, number as u32);
+        let kind = RecordKind::Entry;
+        let stream = number as u32;
         let record = Record { kind, stream, position, stamp: [0, 0], commit, payload: &payload };
         let (sequence, location) =
             self.engine.append(&record).map_err(|error| format!("append: {error}"))?;
@@ -293,13 +296,15 @@ impl KvModel {
         encoding: Encoding,
         crashes: u64,
     ) -> Result<(), String> {
-        let (mut disk, mut random) = (MemoryDisk::new(), Random::new(17));
+        let mut disk = MemoryDisk::new();
+        let mut random = Random::new(17);
         let mut kv = KvModel::open(encoding, &disk, Journal::default())?.ok_or("no power")?;
         for _ in 0..4_000 {
             kv.write(&mut random)?;
             kv.settle()?;
         }
-        let (limit, segment) = (options(encoding).log_size_max, SEGMENT_SIZE);
+        let limit = options(encoding).log_size_max;
+        let segment = SEGMENT_SIZE;
         if compaction::HEADROOM_PUT_SEGMENTS * segment <= kv.engine.free_space() {
             return Err("the log is not full".to_owned());
         }
@@ -402,7 +407,8 @@ impl KvModel {
                 return Ok(true); // The victim still has live data, so it is not released.
             }
             let mut result = Ok(0);
-            let (engine, store) = (&mut self.engine, &mut self.store);
+            let engine = &mut self.engine;
+            let store = &mut self.store;
             piece.records(|record, location| {
                 let slots = &SHARDS[record.stream as usize];
                 if result.is_ok() {
@@ -430,7 +436,8 @@ impl KvModel {
         victims.retain(|victim| {
             !self.store.live().contains_key(victim) && !waits(victim, &self.shards)
         });
-        let (mut upto, mut aside_upto) = (Sequence(0), 0);
+        let mut upto = Sequence(0);
+        let mut aside_upto = 0;
         let allowance = Allowance { room: u64::MAX, usual: 2_000, is_short: random.one_in(2) };
         self.store.choose_bases(allowance);
         self.reload_bases()?;

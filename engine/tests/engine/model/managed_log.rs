@@ -93,7 +93,8 @@ impl ManagedLog {
 
     /// Returns a description of the log's state, for failure messages.
     pub(crate) fn state(&self) -> String {
-        let (engine, store) = (&self.engine, &self.store);
+        let engine = &self.engine;
+        let store = &self.store;
         let segment = engine.segment_size();
         let segments: Vec<String> = engine
             .segments()
@@ -181,7 +182,9 @@ impl ManagedLog {
     }
 
     fn relocate(&mut self, piece: &Piece) {
-        let (engine, store, slot_of) = (&mut self.engine, &mut self.store, self.slot_of);
+        let engine = &mut self.engine;
+        let store = &mut self.store;
+        let slot_of = self.slot_of;
         let slots = 0..SLOT_COUNT;
         piece.records(|record, location| {
             let bytes = compaction::relocate(engine, store, record, location, &slots, slot_of);

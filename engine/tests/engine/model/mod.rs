@@ -79,7 +79,8 @@ impl Encoding {
 }
 
 pub(crate) fn options(encoding: Encoding) -> Options {
-    let (segment_size, chunk_size) = (SEGMENT_SIZE, 8 * 1024);
+    let segment_size = SEGMENT_SIZE;
+    let chunk_size = 8 * 1024;
     encoding.apply(Options { segment_size, chunk_size, ..Options::default() })
 }
 

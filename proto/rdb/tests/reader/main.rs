@@ -55,7 +55,8 @@ fn every_encoding_is_read_from_files_and_payloads() {
 #[test]
 fn short_and_interrupted_reads_give_the_same_events() {
     for sample in all() {
-        let (dump, mut events) = (sample.dump(14), Vec::new());
+        let dump = sample.dump(14);
+        let mut events = Vec::new();
         let input = Failing(&dump, io::ErrorKind::Interrupted, false);
         read_dump(input, key(), &mut collect(&mut events)).unwrap();
         assert_eq!(events, sample.events);

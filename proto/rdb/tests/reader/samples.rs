@@ -80,7 +80,9 @@ pub(crate) fn raw_listpack(count: u16, body: &[u8]) -> Vec<u8> {
 
 /// Builds a ziplist from encoded items that are separated by spaces.
 fn ziplist(items: &[u8]) -> Vec<u8> {
-    let (mut body, mut previous, mut count) = (Vec::new(), 0, 0);
+    let mut body = Vec::new();
+    let mut previous = 0;
+    let mut count = 0;
     for item in items.split(|byte| *byte == b' ') {
         body.extend(join![[previous], item]);
         (previous, count) = (item.len() as u8 + 1, count + 1);
@@ -106,7 +108,8 @@ pub(crate) fn all() -> Vec<Sample> {
     let new = Sample::new;
     let scored = |member: &str, score| Element::Scored { member: member.into(), score };
     let scores = [scored("a", 2.0), scored("b", f64::NEG_INFINITY)];
-    let (fields, expiring) = ([field("a", None)], expiring_fields());
+    let fields = [field("a", None)];
+    let expiring = expiring_fields();
     let triples = listpack(b"\x81a \x81v \x32 \x81b \x81v \0");
     let zipped = ziplist(
         b"\x01a \x40\x01b \x80\0\0\0\x01c \xfd \xfe\xff \xc0\0\x80 \xf0\0\0\x80 \xd0\0\0\0\x01 \

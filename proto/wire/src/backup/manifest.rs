@@ -215,7 +215,8 @@ impl Manifest {
     fn decode(bytes: &[u8]) -> Result<Option<FileReader>, Fault> {
         let Some((found, rest)) = bytes.split_at_checked(HEAD_SIZE) else { return Ok(None) };
         let number = |at: usize| u32::from_le_bytes(core::array::from_fn(|i| found[at + i]));
-        let (size, checksum) = (number(8), number(12));
+        let size = number(8);
+        let checksum = number(12);
         if found != head(found[4], size, checksum) || BODY_SIZE_MAX < size as usize {
             return Err(Fault::Head);
         }
@@ -228,7 +229,8 @@ impl Manifest {
         if fields.0.is_empty() != (found[4] == MANIFEST_VERSION) {
             return Err(Fault::Malformed);
         }
-        let (accounts, start) = (Arc::from(fields.0), (HEAD_SIZE + body.len()) as u64);
+        let accounts = Arc::from(fields.0);
+        let start = (HEAD_SIZE + body.len()) as u64;
         Ok(Some(FileReader { manifest, accounts, start, ..FileReader::default() }))
     }
 }
@@ -248,7 +250,8 @@ struct Fields<'a>(&'a [u8]);
 
 impl Fields<'_> {
     fn manifest(&mut self) -> Option<Manifest> {
-        let (id, count) = (u64::from_le_bytes(self.array()?), u32::from_le_bytes(self.array()?));
+        let id = u64::from_le_bytes(self.array()?);
+        let count = u32::from_le_bytes(self.array()?);
         let keyspaces = (0..count).map(|_| self.keyspace()).collect::<Option<_>>()?;
         (id != 0).then_some(Manifest { id, keyspaces })
     }

@@ -163,7 +163,9 @@ impl Reader {
         if number(24) != head_checksum(id, self.offset, &head[..24]) {
             return Err(Fault::Head);
         }
-        let (version, kind, size) = (head[4], head[5], number(8) as usize);
+        let version = head[4];
+        let kind = head[5];
+        let size = number(8) as usize;
         if VERSION < version && (version, kind) != (TYPES_VERSION, KIND_PART) {
             return Err(Fault::Newer(version));
         }

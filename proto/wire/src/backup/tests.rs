@@ -20,7 +20,8 @@ fn part_of(shard: u32, keys: &[&str]) -> bytes::Bytes {
     let mut part = PartBuilder::new(shard);
     for (index, key) in (0..).zip(keys) {
         let value = format!("value of {key}");
-        let (key, value) = (key.as_bytes(), value.as_bytes());
+        let key = key.as_bytes();
+        let value = value.as_bytes();
         part.push(&Entry { key, value, expires_at_ms: index * 5 });
     }
     part.finish()
@@ -55,7 +56,9 @@ fn frames() -> Vec<Vec<u8>> {
 
 /// Reads a whole file and returns its keys and its shard end frames.
 fn read(mut bytes: &[u8]) -> Result<(Vec<Vec<u8>>, Vec<ShardEnd>), Damage> {
-    let (mut reader, mut keys, mut shards) = (Reader::new(), Vec::new(), Vec::new());
+    let mut reader = Reader::new();
+    let mut keys = Vec::new();
+    let mut shards = Vec::new();
     while let Some((frame, size)) = reader.next(bytes)? {
         assert!(size <= reader.needs(bytes), "`needs` covers the frame");
         match frame {

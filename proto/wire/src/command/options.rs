@@ -82,8 +82,10 @@ pub fn set_options<'a>(
     command: &'static str,
     arguments: List<'a>,
 ) -> Result<(SetOptions, Option<&'a [u8]>)> {
-    let (mut options, mut expected) = (SetOptions::default(), None);
-    let (mut index, mut expiry) = (0, None::<(usize, &[u8])>);
+    let mut options = SetOptions::default();
+    let mut expected = None;
+    let mut index = 0;
+    let mut expiry = None::<(usize, &[u8])>;
     while let Some(option) = arguments.get(index) {
         if is_keyword(option, "nx") && options.condition != Some(SetCondition::Present) {
             options.condition = Some(SetCondition::Absent);
@@ -145,7 +147,8 @@ pub fn expire(arguments: List<'_>, time: Time) -> Result<(Deadline, Option<Expir
 
 /// Returns the options `REPLACE` and `DB`.
 pub fn copy(arguments: List<'_>) -> Result<(bool, Option<i64>)> {
-    let (mut replace, mut keyspace) = (false, None);
+    let mut replace = false;
+    let mut keyspace = None;
     let mut options = arguments.skip(2).iter();
     while let Some(arg) = options.next() {
         match arg {
@@ -165,7 +168,9 @@ pub fn scan(arguments: List<'_>) -> Result<Scan<'_>> {
     let cursor = core::str::from_utf8(cursor).ok().filter(|text| !text.starts_with('+'));
     let cursor = cursor.and_then(|text| text.parse().ok());
     let cursor = cursor.ok_or(CommandError::Other("ERR invalid cursor"))?;
-    let (mut match_pattern, mut count, mut kind) = (None, 10, None);
+    let mut match_pattern = None;
+    let mut count = 10;
+    let mut kind = None;
     let mut index = 1;
     while index < arguments.count() {
         let value = argument(arguments, index + 1)?;
@@ -240,7 +245,10 @@ pub(super) fn check_pattern_size(size: usize) -> Result<()> {
 }
 
 fn expire_condition(arguments: List<'_>) -> Result<Option<ExpireCondition>> {
-    let (mut absent, mut present, mut later, mut earlier) = (false, false, false, false);
+    let mut absent = false;
+    let mut present = false;
+    let mut later = false;
+    let mut earlier = false;
     for arg in arguments.skip(2) {
         match arg {
             arg if is_keyword(arg, "nx") => absent = true,

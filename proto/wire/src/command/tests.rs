@@ -52,7 +52,8 @@ fn expire(deadline: Deadline, condition: Option<ExpireCondition>) -> Command<'st
 
 #[test]
 fn parses_set_options_like_redis() {
-    let (absent, present) = (Some(SetCondition::Absent), Some(SetCondition::Present));
+    let absent = Some(SetCondition::Absent);
+    let present = Some(SetCondition::Present);
     let in_10_s = Expiry::At(Deadline::InMs(10_000));
     assert_parses("SET k v", set(None, false, Expiry::Clear));
     assert_parses("set k v nx", set(absent, false, Expiry::Clear));
@@ -141,7 +142,9 @@ fn parses_key_commands() {
     assert_parses("COPY a b DB 1", copy(false, Some(1)));
     let scan = Command::Scan { cursor: 0, pattern: None, count: 10, kind: None };
     assert_parses("SCAN 0", scan);
-    let (cursor, pattern, kind) = (u64::MAX, Some(&b"a*"[..]), Some(&b"string"[..]));
+    let cursor = u64::MAX;
+    let pattern = Some(&b"a*"[..]);
+    let kind = Some(&b"string"[..]);
     let scan = Command::Scan { cursor, pattern, count: 7, kind };
     assert_parses("SCAN 18446744073709551615 MATCH a* COUNT 7 TYPE string", scan);
     assert_parses("OBJECT freq k", Command::Object { question: ObjectQuery::Frequency, key: KEY });
@@ -228,13 +231,16 @@ fn parses_connection_commands() {
     assert_parses("CLIENT ID", Command::Client(ClientCommand::Id));
     assert_parses("client list type normal", Command::Client(ClientCommand::List));
     assert_parses("CLIENT SETNAME \"\"", Command::Client(ClientCommand::SetName { name: b"" }));
-    let (attribute, value) = (ClientAttribute::LibraryVersion, &b"1.0"[..]);
+    let attribute = ClientAttribute::LibraryVersion;
+    let value = &b"1.0"[..];
     let info = ClientCommand::SetInfo { attribute, value };
     assert_parses("CLIENT SETINFO lib-ver 1.0", Command::Client(info));
     let filter = KillFilter::AddressOnly(b"a:1");
     assert_parses("CLIENT KILL a:1", Command::Client(ClientCommand::Kill { filter }));
     let address = Some(&b"a:1"[..]);
-    let (id, local_address, user) = (Some(7), None, None);
+    let id = Some(7);
+    let local_address = None;
+    let user = None;
     let filter = KillFilter::All { id, address, local_address, user, skip_me: false };
     let kill = Command::Client(ClientCommand::Kill { filter });
     assert_parses("CLIENT KILL ID 7 ADDR a:1 SKIPME no", kill);
@@ -315,8 +321,10 @@ fn unknown_command_error_quotes_name_and_arguments() {
         "\"\\r\\n\\xff\" a",
         "ERR unknown command '  \u{fffd}', with args beginning with: 'a' ",
     );
-    let (name, argument) = ("f".repeat(1000), "a".repeat(1000));
-    let (short_name, short_argument) = ("f".repeat(128), "a".repeat(128));
+    let name = "f".repeat(1000);
+    let argument = "a".repeat(1000);
+    let short_name = "f".repeat(128);
+    let short_argument = "a".repeat(128);
     let error = format!("'{short_name}', with args beginning with: '{short_argument}' ");
     assert_error(&format!("{name} {argument} b"), &format!("ERR unknown command {error}"));
     let nothing = Arguments::from_slices(&[]);

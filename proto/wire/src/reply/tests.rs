@@ -22,7 +22,8 @@ fn check(reply: &Reply, resp2: &str, resp3: &str) {
 
 #[test]
 fn every_type_encodes_in_both_protocols() {
-    let (one, a) = (Reply::Integer(1), Reply::text("a"));
+    let one = Reply::Integer(1);
+    let a = Reply::text("a");
     let map = Reply::Map(vec![(a.clone(), one.clone())]);
     check(&Reply::OK, "+OK\\r\\n", "+OK\\r\\n");
     check(&Reply::error("ERR a\r\nb"), "-ERR a  b\\r\\n", "-ERR a  b\\r\\n");

@@ -94,7 +94,8 @@ impl Specs {
 
     /// Builds the reply to `COMMAND` or one of its subcommands.
     pub fn command_reply(&self, query: &CommandQuery<'_>) -> Reply {
-        let (entry, documentation) = (|it| self.entry(it), |it| self.documentation(it));
+        let entry = |it| self.entry(it);
+        let documentation = |it| self.documentation(it);
         match query {
             CommandQuery::Info { names } | CommandQuery::Docs { names }
                 if NAME_COUNT_MAX < names.count() =>
@@ -251,7 +252,8 @@ fn key_specifications(info: &Spec) -> Vec<Reply> {
         |last, limit| find("range", [("lastkey", last), ("keystep", step), ("limit", limit)]);
     let is_write =
         info.has(FLAG_WRITE) || info.key_count_index.is_some() && !info.has(FLAG_READONLY);
-    let (mut first, last) = (i64::from(info.keys.first), i64::from(info.keys.last));
+    let mut first = i64::from(info.keys.first);
+    let last = i64::from(info.keys.last);
     let mut searches = Vec::new();
     if 1 < info.permissions.len() && first != last {
         searches.push((index(first), range(0, 0)));

@@ -112,7 +112,8 @@ impl Spec {
             0.. => usize::from(last.unsigned_abs()) + 1,
             ..0 => (command.count() + 1).saturating_sub(last.unsigned_abs().into()),
         };
-        let (mut next, step) = (usize::from(first), usize::from(step.max(1)));
+        let mut next = usize::from(first);
+        let step = usize::from(step.max(1));
         let (mut listed, mut optional) = if self.has_movable_keys() {
             self.movable_keys(command)
         } else {

@@ -51,7 +51,8 @@ struct DiskCopy {
 impl DiskCopies {
     pub(crate) fn of(plan: &Plan) -> DiskCopies {
         let mut random = Random::new(plan.seed, ORACLE);
-        let (end_ns, count) = (plan.duration.as_nanos() as u64, plan.node_count as u64);
+        let end_ns = plan.duration.as_nanos() as u64;
+        let count = plan.node_count as u64;
         let draw = |_| (random.between(end_ns / 4, end_ns), random.below(count) as NodeIndex);
         let mut due = Vec::from_iter((0..COPY_COUNT).map(draw));
         due.sort_unstable_by_key(|(at_ns, _)| std::cmp::Reverse(*at_ns));
@@ -77,7 +78,8 @@ pub(crate) fn take_due(world: &World) {
         && let Some(running) = world.hosts[node].node.borrow().upgrade()
     {
         due.pop();
-        let (starts, running) = (world.hosts[node].starts.get(), running.durable_state());
+        let starts = world.hosts[node].starts.get();
+        let running = running.durable_state();
         let taken = Micros(clocks::reading(world.id(node)).monotonic_us);
         copies.push(DiskCopy { node, starts, taken_ns: now_ns, taken, running, drive: None });
     }
@@ -102,7 +104,8 @@ pub(super) async fn check(simulation: &Rc<World>) {
         let copies = std::mem::take(&mut world.disk_copies.borrow_mut().copies);
         for copy in copies {
             if let Err(claim) = compare(world, &copy).await {
-                let (name, time) = (host_name(copy.node), seconds(copy.taken_ns));
+                let name = host_name(copy.node);
+                let time = seconds(copy.taken_ns);
                 let claim = format!("a copy of the disk of {name} from {time} {claim}");
                 world.fail_node_at(ORACLE, claim, copy.node, copy.taken_ns);
             }
@@ -116,7 +119,8 @@ pub(super) async fn check(simulation: &Rc<World>) {
 
 async fn compare(world: &World, copy: &DiskCopy) -> Result<(), String> {
     let Some(drive) = &copy.drive else { return Ok(()) };
-    let (config, disk) = (hosts::config(world, copy.node), Box::new(drive.open()));
+    let config = hosts::config(world, copy.node);
+    let disk = Box::new(drive.open());
     let recovered = Node::recover_state(config, disk, &copy.running).await;
     let wrong_entries = world.rules.borrow_mut().take_wrong_entries();
     let (recovered, unreadable) = recovered.map_err(|error| format!("does not open: {error}"))?;

@@ -93,7 +93,8 @@ async fn export_twice(world: &World, node: NodeIndex) -> Result<Keys, String> {
         && let Some(id) =
             keys.keys().chain(other_keys.keys()).find(|id| keys.get(id) != other_keys.get(id))
     {
-        let (number, key) = (id.0, id.1.escape_ascii());
+        let number = id.0;
+        let key = id.1.escape_ascii();
         return Err(format!(
             "has a different `{key}` in keyspace {number} after corruption, and reports no loss"
         ));

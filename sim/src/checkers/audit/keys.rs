@@ -126,16 +126,19 @@ impl Keyspace {
                 continue;
             }
             expire(&mut probe, key).await?;
-            let (pop, push) = ([command("BLPOP _ 2", key)], [command("RPUSH _ audit", key)]);
+            let pop = [command("BLPOP _ 2", key)];
+            let push = [command("RPUSH _ audit", key)];
             let mut popper = self.probe(world, next);
             let pushed = async {
                 runtime::sleep(BLOCKING_PAUSE).await;
                 ask(&mut probe, &push).await
             };
             let (popped, pushed) = futures_util::future::join(ask(&mut popper, &pop), pushed).await;
-            let (pushed, popped) = (pushed?, popped?);
+            let pushed = pushed?;
+            let popped = popped?;
             if !pushed[0].is_error() && !matches!(popped[0], Reply::Array(_)) {
-                let (name, reply) = (word(key), describe(&popped[0]));
+                let name = word(key);
+                let reply = describe(&popped[0]);
                 let claim = format!("a blocking pop of {name} returns {reply} despite a push");
                 return Err((claim, key.clone()));
             }
@@ -166,7 +169,8 @@ async fn expire(probe: &mut Probe<'_>, key: &[u8]) -> Checked {
 }
 
 pub(super) async fn scan(probe: &mut Probe<'_>, pattern: Option<&[u8]>) -> Checked<Vec<Vec<u8>>> {
-    let (mut cursor, mut keys) = (b"0".to_vec(), Vec::new());
+    let mut cursor = b"0".to_vec();
+    let mut keys = Vec::new();
     loop {
         let mut request = command("SCAN _ COUNT 1000", &cursor);
         request.extend(pattern.into_iter().flat_map(|pattern| command("MATCH _", pattern)));

@@ -16,7 +16,8 @@ fn quorum_read(checker: &mut CausalityChecker, values: &[WriteId]) -> Result<(),
 #[test]
 fn a_quorum_read_must_return_all_concurrent_quorum_writes() {
     let checker = &mut CausalityChecker::default();
-    let (first, second) = (set(checker, &[], true), set(checker, &[], true));
+    let first = set(checker, &[], true);
+    let second = set(checker, &[], true);
     assert!(quorum_read(checker, &[second]).unwrap_err().contains("neither present"));
     assert_eq!(quorum_read(checker, &[second, first]), Ok(()));
 }

@@ -196,7 +196,8 @@ fn a_text_written_twice_is_ignored() {
 
 #[test]
 fn session_guarantees_cover_every_kind_of_write() {
-    let (set, happened) = (|value: &str| Action::Set(value.into()), || Answer::Happened(true));
+    let set = |value: &str| Action::Set(value.into());
+    let happened = || Answer::Happened(true);
     let guarded = Action::CompareAndSet(Some("a.".into()), "b.".into());
     let was = |action, answer| vec![(action, answer)];
     for (before, change, answer, returned, is_wrong) in [

@@ -34,14 +34,16 @@ impl Chain {
     }
 
     pub(super) fn remove(&mut self, element: usize) {
-        let (previous, next) = (self.previous[element], self.next[element]);
+        let previous = self.previous[element];
+        let next = self.next[element];
         self.next[previous] = next;
         self.previous[next] = previous;
     }
 
     /// Undoes `remove`. All elements removed later must already have been restored.
     pub(super) fn restore(&mut self, element: usize) {
-        let (previous, next) = (self.previous[element], self.next[element]);
+        let previous = self.previous[element];
+        let next = self.next[element];
         self.next[previous] = element;
         self.previous[next] = element;
     }

@@ -97,7 +97,8 @@ pub(crate) fn first_broken<S: Subject>(
     returns.sort_unstable();
     let mut is_ok = |end: &u64| !subject.is_broken(&until(history, *end));
     let mut low = returns.partition_point(|end| *end < reached);
-    let (mut high, mut stride) = (low, 1);
+    let mut high = low;
+    let mut stride = 1;
     while returns.get(high).is_some_and(&mut is_ok) {
         (low, high, stride) = (high + 1, high + stride, 2 * stride);
     }

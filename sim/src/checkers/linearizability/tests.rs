@@ -119,7 +119,9 @@ fn own_workload(random: &mut Random) -> Vec<KeysOperation> {
 #[test]
 fn independent_checkers_agree() {
     let mut random = Random::new(20_240_817, "histories");
-    let (mut good, mut bad, mut sorted) = (0, 0, 0);
+    let mut good = 0;
+    let mut bad = 0;
+    let mut sorted = 0;
     for round in 0..6_000 {
         let history =
             if round % 2 == 0 { few_values(&mut random) } else { own_workload(&mut random) };

@@ -28,9 +28,11 @@ impl Replay for IgnoreReplay {
 
 impl Fixture {
     fn new(compress: bool, encrypt: bool) -> Fixture {
-        let (root, seed) = (RootKey::new([1; KEY_SIZE]), Seed::new([2; KEY_SIZE]));
+        let root = RootKey::new([1; KEY_SIZE]);
+        let seed = Seed::new([2; KEY_SIZE]);
         let encryption = encrypt.then_some(Encryption { root, seed });
-        let (segment_size, chunk_size) = (48 << 10, 8 << 10);
+        let segment_size = 48 << 10;
+        let chunk_size = 8 << 10;
         let options =
             Options { segment_size, chunk_size, compress, encryption, ..Options::default() };
         let disk = MemoryDisk::new();
@@ -59,10 +61,13 @@ impl Fixture {
     fn append(&mut self, kind: RecordKind) -> Location {
         let number = self.engine.durable().0 + kind as u64;
         let mut random = Random::new(number, "payload");
-        let (size, variety) = (random.below(2_000), [256, 1][number as usize % 2]);
+        let size = random.below(2_000);
+        let variety = [256, 1][number as usize % 2];
         let payload: Vec<u8> = (0..size).map(|_| !random.below(variety) as u8).collect();
-        let (stream, position) = (random.next_u64() as u32, random.next_u64() >> (number % 64));
-        let (stamp, commit) = ([number, u64::MAX], number / 2);
+        let stream = random.next_u64() as u32;
+        let position = random.next_u64() >> (number % 64);
+        let stamp = [number, u64::MAX];
+        let commit = number / 2;
         let record =
             evenkeel_engine::Record { kind, stream, position, stamp, commit, payload: &payload };
         let (_, place) = self.engine.append(&record).unwrap();
@@ -82,7 +87,8 @@ impl Fixture {
         let start = self.engine.mark();
         self.appended.clear();
         self.commit(1);
-        let (upto, aside_upto) = (self.engine.durable(), self.engine.cold_appended());
+        let upto = self.engine.durable();
+        let aside_upto = self.engine.cold_appended();
         self.engine.commit_checkpoint(Checkpoint { start, upto, aside_upto, victims });
         self.poll_until_idle();
     }

@@ -78,7 +78,8 @@ const fn reduced(product: u128) -> u64 {
 
 /// Raises `base` to `exponent` modulo the prime.
 const fn power(base: u64, mut exponent: u64) -> u64 {
-    let (mut square, mut result) = (base, 1);
+    let mut square = base;
+    let mut result = 1;
     while exponent != 0 {
         if exponent & 1 == 1 {
             result = times(result, square);

@@ -106,7 +106,8 @@ impl Traits {
     fn of(key_count: usize, history: &[KeysOperation], evidence: &Evidence<'_>) -> Option<Traits> {
         let mut traits =
             Traits { notices: vec![false; key_count], counts_size: vec![false; key_count] };
-        let (mut grows, mut counts) = (vec![false; key_count], vec![false; key_count]);
+        let mut grows = vec![false; key_count];
+        let mut counts = vec![false; key_count];
         for (operation, returned) in history.iter().zip(&evidence.returned) {
             for ((key, action), answer) in answered(operation) {
                 // An operation that may never take effect observes nothing.
@@ -140,7 +141,8 @@ fn groups(
         let mut keys = steps.iter().map(|&step| history[*index].input[step].0);
         let Some(first) = keys.next() else { continue };
         for key in keys {
-            let (from, to) = (group[key], group[first]);
+            let from = group[key];
+            let to = group[first];
             group.iter_mut().filter(|group| **group == from).for_each(|group| *group = to);
         }
     }

@@ -38,7 +38,8 @@ pub(super) fn is_hidden(key: &[u8]) -> bool {
 
 impl Chunks {
     pub(super) fn check(&mut self, writes: &[Write<'_>]) -> Checked {
-        let (mut touched, mut roots) = (BTreeSet::new(), BTreeMap::new());
+        let mut touched = BTreeSet::new();
+        let mut roots = BTreeMap::new();
         for write in writes {
             let value = write.value.map(|(bytes, _)| bytes);
             match write.key.strip_prefix(PREFIX).map(|rest| &rest[TAG_SIZE..]) {
@@ -133,7 +134,8 @@ impl Chunks {
 
 impl Value {
     fn reachable(&self, root: &[u8], value_type: ValueType) -> BTreeSet<u64> {
-        let (rest, mut found) = (&mut &root[size_of::<u64>()..], BTreeSet::new());
+        let rest = &mut &root[size_of::<u64>()..];
+        let mut found = BTreeSet::new();
         let (field_count, tree_count) = match value_type.with_chunks(false).to_byte() {
             0 => (2, 0),
             1..=3 => (3, 1),

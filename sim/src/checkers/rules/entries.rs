@@ -66,7 +66,8 @@ impl Entries {
         entry: &AppliedEntry<'_>,
         written: impl FnMut(&[u8]),
     ) -> Checked {
-        let (group, index) = (self.groups.entry(entry.group).or_default(), entry.index.0);
+        let group = self.groups.entry(entry.group).or_default();
+        let index = entry.index.0;
         let last = group.digests.last().unwrap_or(0);
         require!(
             "same-intents-and-bounds",

@@ -97,7 +97,8 @@ impl InSync {
             // Nor has a primary that is closing.
             let Some(own) = &*own else { return Ok(()) };
             for (key, (_, expires_at_ms)) in own.iter().chain(&copy) {
-                let (one, other) = (own.get(key), copy.get(key));
+                let one = own.get(key);
+                let other = copy.get(key);
                 let may_be_absent = may_evict || *expires_at_ms != 0;
                 require!(
                     "in-sync-copies-are-equal",

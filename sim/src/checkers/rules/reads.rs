@@ -53,7 +53,8 @@ impl Reads {
         dependency: &(u32, Vec<u8>),
     ) -> Checked {
         let (home, key) = dependency;
-        let (name, short) = (key.escape_ascii(), id as u16);
+        let name = key.escape_ascii();
+        let short = id as u16;
         match event {
             Event::Prepared(intent) if *home == group => {
                 require!(

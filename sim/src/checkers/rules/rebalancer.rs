@@ -48,7 +48,8 @@ impl Rebalancer {
         node: NodeIndex,
         (map, observed, step): (&PlacementMap, &Observed, &Step),
     ) -> Checked {
-        let (leader, view) = (self.0.entry(node).or_default(), View { map, observed });
+        let leader = self.0.entry(node).or_default();
+        let view = View { map, observed };
         if leader.states != observed.members {
             world.note_step(KeyEvent::new(
                 0,
@@ -115,8 +116,8 @@ impl Leader {
         let elapsed_us = now_us.saturating_sub(std::mem::replace(&mut self.now_us, now_us));
         self.stable_us += elapsed_us;
         for (member, state) in &observed.members {
-            let (old, outage_us) =
-                (self.states.get(member), self.outages_us.entry(*member).or_default());
+            let old = self.states.get(member);
+            let outage_us = self.outages_us.entry(*member).or_default();
             match old {
                 Some(Down | Lost) => outage_us.0 += elapsed_us,
                 Some(Impaired | Stalled) => outage_us.1 += elapsed_us,
@@ -176,14 +177,15 @@ impl View<'_> {
     }
 
     fn is_large_outage(&self) -> bool {
-        let (up, down) =
-            (self.observed.members.values().filter(|it| is_up(**it)).count(), self.down().len());
+        let up = self.observed.members.values().filter(|it| is_up(**it)).count();
+        let down = self.down().len();
         1 < down && up + down < 3 * down
     }
 
     /// Returns whether the move is a repair.
     fn check_move(&self, id: ShardId, new: &Configuration) -> Result<bool, InvariantViolation> {
-        let (shard, (old, holders)) = (ShardName(group_of(id)), self.replicas_and_holders(id));
+        let shard = ShardName(group_of(id));
+        let (old, holders) = self.replicas_and_holders(id);
         let removed = Vec::from_iter(
             old.voters.iter().filter(|it| !new.contains(**it)).map(|it| self.state(*it)),
         );
@@ -225,7 +227,8 @@ impl View<'_> {
     }
 
     fn check_transfer(&self, id: ShardId, to: ReplicaId) -> Checked {
-        let (shard, group) = (ShardName(group_of(id)), self.observed.groups.get(&id));
+        let shard = ShardName(group_of(id));
+        let group = self.observed.groups.get(&id);
         let can_lead =
             matches!(self.state(to), Ready | Full) && !self.observed.partly_connected.contains(&to);
         require!(

@@ -38,8 +38,8 @@ impl Versions {
         key: Key<'_>,
         event: &VersionEvent<'_>,
     ) -> Checked {
-        let (history, name) =
-            (self.keys.entry((key.0, key.1.to_vec())).or_default(), key.1.escape_ascii());
+        let history = self.keys.entry((key.0, key.1.to_vec())).or_default();
+        let name = key.1.escape_ascii();
         let note = |what: &str, dots: &mut dyn Iterator<Item = Dot>| {
             world.note_write(|| {
                 KeyEvent::new(

@@ -47,7 +47,8 @@ fn concurrent_writes_may_take_effect_in_either_order() {
 #[test]
 fn a_write_with_an_unknown_outcome_counts_once_it_was_read() {
     let checker = &mut StaleReadChecker::default();
-    let (old, unknown) = (write(checker, false), begin(checker, false));
+    let old = write(checker, false);
+    let unknown = begin(checker, false);
     assert_eq!(read(checker, old), Ok(()));
     assert_eq!(read(checker, unknown), Ok(()));
     assert!(read(checker, old).is_err());
@@ -58,7 +59,8 @@ fn a_write_with_an_unknown_outcome_counts_once_it_was_read() {
 #[test]
 fn a_refused_or_foreign_value_is_rejected() {
     let checker = &mut StaleReadChecker::default();
-    let (refused, seen) = (begin(checker, false), begin(checker, false));
+    let refused = begin(checker, false);
+    let seen = begin(checker, false);
     assert_eq!(checker.refuse(refused), Ok(()));
     assert!(read(checker, refused).is_err());
     assert_eq!(read(checker, seen), Ok(()));
@@ -100,7 +102,8 @@ fn a_miss_needs_a_delete_after_the_last_known_value() {
 
 #[test]
 fn only_a_loss_or_an_expiry_explains_a_miss_in_a_cache() {
-    let (mut checker, key) = (StaleReadChecker::default(), (2, 0));
+    let mut checker = StaleReadChecker::default();
+    let key = (2, 0);
     let now = |checker: &mut StaleReadChecker| Sent { time: checker.tick(), position: 0 };
     let written = now(&mut checker);
     let id = checker.begin_write(key, false, written);

@@ -70,7 +70,8 @@ pub(super) fn replay(job: &Job) -> ExitCode {
         Ok(ended) => ended,
         Err(reason) => return usage(&reason),
     };
-    let (was, commit) = (&job.repro.oracle, &job.repro.commit);
+    let was = &job.repro.oracle;
+    let commit = &job.repro.commit;
     let is = ended.report.failure.as_ref().map(|failure| failure.oracle.clone());
     let same_hash = job.repro.hash.as_ref() == Some(&ended.summary.hash);
     let failed = is.is_some();

@@ -65,7 +65,10 @@ fn a_commit_makes_no_other_write_durable() {
 /// write is lost, kept, and torn with gaps.
 #[test]
 fn any_part_of_unflushed_data_may_survive() {
-    let (mut lost, mut kept, mut prefix, mut gaps) = (0, 0, 0, 0);
+    let mut lost = 0;
+    let mut kept = 0;
+    let mut prefix = 0;
+    let mut gaps = 0;
     for seed in 0..200 {
         let mut image = image();
         let flush = image.begin(Change::Flush { area: AREA }).unwrap();
@@ -296,7 +299,8 @@ fn reads_return_wrong_data_only_after_recovery() {
             finish(&mut disk, write).await.result.unwrap();
         }
         finish(&mut disk, Operation::Flush { area: AREA }).await.result.unwrap();
-        let (flips, misdirected) = (Kind::ReadFlip, Kind::ReadMisdirected);
+        let flips = Kind::ReadFlip;
+        let misdirected = Kind::ReadMisdirected;
         drive.set_faults(DiskFaults {
             read_flips_ppm: 500_000,
             reads_astray_ppm: 500_000,

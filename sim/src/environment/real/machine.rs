@@ -45,7 +45,8 @@ fn peer_address(node: NodeIndex) -> SocketAddr {
 /// Returns the plan's non-default knobs that cannot be applied to the real binary.
 pub(super) fn knobs_left_out(plan: &Plan) -> Vec<String> {
     let as_json = |knobs: &Knobs| serde_json::to_value(knobs).expect("knobs are plain data");
-    let (set, defaults) = (as_json(&plan.knobs), as_json(&Knobs::default()));
+    let set = as_json(&plan.knobs);
+    let defaults = as_json(&Knobs::default());
     // These knobs are passed to the node or affect only the clients.
     let kept = [
         "shard_count",
@@ -68,7 +69,9 @@ impl Machine {
     pub(super) fn new(index: NodeIndex, plan: &Plan, paths: &RunPaths) -> Machine {
         let name = node_name(index);
         let nodes = (0..plan.node_count).map(|node| {
-            let (name, peer, client) = (node_name(node), peer_address(node), client_address(node));
+            let name = node_name(node);
+            let peer = peer_address(node);
+            let client = client_address(node);
             format!("{{ name: {name}, peer: \"{peer}\", client: \"{client}\" }}")
         });
         let nodes: Vec<String> = nodes.collect();
@@ -181,8 +184,9 @@ impl Machine {
 
     /// Swaps the data directories of two nodes. Neither may be running.
     pub(super) fn swap_directories(&self, other: &Machine) -> Result<(), String> {
-        let (own, others, temporary) =
-            (self.directory(), other.directory(), self.paths.folder.join("aside"));
+        let own = self.directory();
+        let others = other.directory();
+        let temporary = self.paths.folder.join("aside");
         let moves = [(&own, &temporary), (&others, &own), (&temporary, &others)];
         moves.into_iter().try_for_each(|(from, to)| {
             fs::rename(from, to).map_err(|error| format!("{}: {error}", from.display()))

@@ -59,7 +59,8 @@ pub(super) fn block(from: NodeIndex, to: NodeIndex) -> Result<(), String> {
 }
 
 fn set_neighbour(from: NodeIndex, to: NodeIndex, mac: &str) -> Result<(), String> {
-    let (from, to) = (node_name(from), address(to));
+    let from = node_name(from);
+    let to = address(to);
     ip(&format!("-n {from} neigh replace {to} lladdr {mac} dev eth0 nud permanent"))
 }
 

@@ -18,7 +18,8 @@ const ATTEMPT_COUNT_MAX: u32 = 25;
 /// Waits until every node responds, every shard has one leader, and no replica lags.
 pub(super) async fn wait_until_healthy(world: &RealRun) {
     loop {
-        let (mut led, mut is_ok) = (0, true);
+        let mut led = 0;
+        let mut is_ok = true;
         for node in 0..world.plan.node_count {
             match info(node).await {
                 Some(info) => {

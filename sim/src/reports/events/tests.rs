@@ -41,7 +41,8 @@ fn contradicting_operations_are_shown_with_the_events_of_their_shard_and_time() 
         observe(&mut log, at_ms, 1, 1, leads(at_ms, 1));
     }
     let conflict = |client, at_ms: u64, text: &str| {
-        let (invoked_ns, ended_ns) = (at_ms * MS, (at_ms + 2) * MS);
+        let invoked_ns = at_ms * MS;
+        let ended_ns = (at_ms + 2) * MS;
         Conflict { client, invoked_ns, ended_ns, text: text.to_owned() }
     };
     let conflicts =

@@ -45,7 +45,8 @@ pub(super) fn spans(events: &[Event], lanes: &Lanes, end_ns: u64) -> (Vec<Value>
     let mut disk = Vec::new();
     for event in events {
         let number = event.node.to_string();
-        let (lane, now_ns) = (lanes.of(&number), event.at_ns);
+        let lane = lanes.of(&number);
+        let now_ns = event.at_ns;
         match event.kind {
             "role" => {
                 let shard = event.detail.split(' ').nth(1).unwrap_or_default();

@@ -34,7 +34,8 @@ faults:
 ",
     )
     .unwrap();
-    let (mut nodes, mut times) = (vec![0; 3], Vec::new());
+    let mut nodes = vec![0; 3];
+    let mut times = Vec::new();
     for seed in 0..64 {
         let plan = file.plan(seed).unwrap();
         assert_eq!(plan, file.plan(seed).unwrap());

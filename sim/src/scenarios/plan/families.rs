@@ -438,7 +438,9 @@ fn draw_local(
         }
         Family::DiskErrors => {
             let mut ppm = || *random.pick(&[0, 0, 2_000, 100_000]);
-            let (read_ppm, write_ppm, flush_ppm) = (ppm(), ppm(), ppm());
+            let read_ppm = ppm();
+            let write_ppm = ppm();
+            let flush_ppm = ppm();
             // A failed flush can lose acknowledged data, so it must use the victim.
             Fault::DiskErrors { node: plan.victim, read_ppm, write_ppm, flush_ppm, lasts }
         }
@@ -452,13 +454,15 @@ fn draw_local(
         }
         Family::LyingFlushes => {
             let tearing = *random.pick(&[Tearing::LoseAll, Tearing::Prefix, Tearing::Shuffled]);
-            let (lasts, down) = (millis(random, 5, 2_000), millis(random, 10, 2_000));
+            let lasts = millis(random, 5, 2_000);
+            let down = millis(random, 10, 2_000);
             Fault::FlushLies { node: plan.victim, lasts, tearing, down }
         }
         // Long enough for the log to need another segment.
         Family::FullDisks => Fault::DiskFull { node, lasts: millis(random, 500, 10_000) },
         Family::Rots => {
-            let (rot, sectors) = (*random.pick(Rot::ALL), random.between(1, 4) as u32);
+            let rot = *random.pick(Rot::ALL);
+            let sectors = random.between(1, 4) as u32;
             Fault::Rot { node: plan.victim, rot, sectors }
         }
         other => draw_machine(plan, other, node, lasts, random),

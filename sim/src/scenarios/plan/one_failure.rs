@@ -64,8 +64,8 @@ pub(crate) fn breaks_one_link(fault: &Fault) -> bool {
 /// Enables the workload in some of the small plans that allow it. Most of those get one further fault:
 /// packet loss, a broken link, or an outage among up to seven nodes.
 pub(super) fn select(plan: &mut Plan) {
-    let (knobs, mut random) =
-        (&plan.knobs, Random::new(plan.seed, NamedWorkload::OneFailure.name()));
+    let knobs = &plan.knobs;
+    let mut random = Random::new(plan.seed, NamedWorkload::OneFailure.name());
     let harms_one = |Planned { fault, .. }: &Planned| {
         harm_of(&fault.on_node(0), 0).is_some() && knobs.step_of(fault).is_none()
     };

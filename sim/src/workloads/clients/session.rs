@@ -113,7 +113,9 @@ impl Session {
     ) -> Vec<(Reply, (u64, u64))> {
         use evenkeel_runtime::simulated::now_ns;
         let logged = self.recorder.as_ref().map(|recorder| recorder.begin(commands));
-        let (mut sent_ns, mut replies, mut spans) = (Vec::new(), Vec::new(), Vec::new());
+        let mut sent_ns = Vec::new();
+        let mut replies = Vec::new();
+        let mut spans = Vec::new();
         let body = async {
             for command in commands {
                 if !sent_ns.is_empty() && !pause.is_zero() {

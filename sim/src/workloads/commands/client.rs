@@ -44,8 +44,8 @@ pub(super) struct Client {
 
 impl Client {
     pub(super) fn new(world: &World, workload: NamedWorkload, number: u32) -> Client {
-        let (keyspace, clock_error_ms) =
-            (Keyspace::of(world, workload), clock_error_ms(&world.plan) as i64);
+        let keyspace = Keyspace::of(world, workload);
+        let clock_error_ms = clock_error_ms(&world.plan) as i64;
         Client { workload, number, keyspace, moved: None, clock_error_ms }
     }
 

@@ -103,7 +103,8 @@ impl Group {
         number: usize,
         random: &mut Random,
     ) -> Group {
-        let (knobs, theme) = (&world.plan.knobs, *random.pick(&mix.themes));
+        let knobs = &world.plan.knobs;
+        let theme = *random.pick(&mix.themes);
         let has_many_keys = client.workload == NamedWorkload::ManyKeys;
         let is_private = has_many_keys || random.below(100) < mix.private_percent;
         // Before the current version, not every mode has transactions across shards.
@@ -160,7 +161,8 @@ impl Group {
         random: &mut Random,
     ) -> Vec<Command> {
         if client.keyspace.has_ranges(world) && random.below(splits::PIPELINES_PER_SPLIT) == 0 {
-            let (name, prefix) = (client.keyspace.name(), &self.prefix);
+            let name = client.keyspace.name();
+            let prefix = &self.prefix;
             return vec![words(&format!(
                 "EVENKEEL KEYSPACE SPLIT {name} {prefix}{}",
                 random.below(10)
@@ -178,7 +180,8 @@ impl Group {
             commands.push(words(&format!("{PAUSE} {}", random.pick(&[200, 1_000, 3_000, 40_000]))));
         }
         for _ in 0..depth {
-            let (mut drawn, percent) = (self.generator.draw_theme(theme), random.below(100));
+            let mut drawn = self.generator.draw_theme(theme);
+            let percent = random.below(100);
             if percent < mix.multi_percent + mix.script_percent && random.coin() {
                 drawn.extend(self.generator.draw_theme(theme));
             }
@@ -227,7 +230,8 @@ impl Group {
 
 /// Returns whether the model describes the command in this run.
 fn can_check(world: &World, client: &Client, command: &Command) -> bool {
-    let (knobs, keyspace) = (&world.plan.knobs, client.keyspace);
+    let knobs = &world.plan.knobs;
+    let keyspace = client.keyspace;
     match &command[0].to_ascii_uppercase()[..] {
         // In redirect mode, such a command covers only the shards that the node leads.
         _ if knobs.redirect && evenkeel_model::covers_keyspace(command) => false,

@@ -77,7 +77,8 @@ impl Keyspace {
 
     /// Selects the keyspace. If the node does not know it, requests its creation and ends the session.
     pub(super) async fn select(self, world: &World, mut session: Session) -> Option<Session> {
-        let (name, number) = (self.name(), self.number);
+        let name = self.name();
+        let number = self.number;
         let select = [words(&format!("SELECT {number}")), words("CONSISTENCY quorum")];
         let count = 1 + usize::from(self.mode == Replication::MultiMaster);
         if number == 0 || !session.exchange(&select[..count]).await.ok()?[0].is_error() {

@@ -135,7 +135,8 @@ impl Filler<'_> {
         let is_refusal = |kind: ErrorKind| {
             kind.is_out_of_capacity() || matches!(kind, ErrorKind::Timeout | ErrorKind::Incomplete)
         };
-        let (mut count, mut refusal_count) = (0, 0);
+        let mut count = 0;
+        let mut refusal_count = 0;
         while refusal_count < REFUSAL_COUNT {
             if BATCH_COUNT_MAX < count {
                 return Err(format!(

@@ -121,10 +121,11 @@ impl Client {
         session: &mut PushSession,
         number: usize,
     ) -> Option<()> {
-        let (key, page) = (self.key("page", number as u64), &mut self.pages[number]);
+        let key = self.key("page", number as u64);
+        let page = &mut self.pages[number];
         let was_unknown = std::mem::replace(&mut page.is_unknown, true);
-        let (version, ttl) =
-            (page.version + 1, if number < LASTING_COUNT { "" } else { " EX 3600" });
+        let version = page.version + 1;
+        let ttl = if number < LASTING_COUNT { "" } else { " EX 3600" };
         let sent_ns = simulated::now_ns();
         let reply = session.ask(&format!("SET {key} {version}:{}{ttl}", self.padding), 1).await?;
         check_accepted(world, &key, reply)?;
@@ -145,7 +146,8 @@ impl Client {
         session: &mut PushSession,
         number: usize,
     ) -> Option<()> {
-        let (key, page) = (self.key("page", number as u64), &mut self.pages[number]);
+        let key = self.key("page", number as u64);
+        let page = &mut self.pages[number];
         let version = match session.ask(&format!("GET {key}"), 1).await?.into_result().ok()? {
             _ if page.is_unknown => return Some(()),
             Reply::Bulk(value) => value.split(|byte| *byte == b':').next().and_then(parse_integer),
@@ -216,7 +218,8 @@ pub(crate) async fn check(simulation: &World) {
 async fn fill(world: &World) -> Result<(), String> {
     // A retry is rejected if an earlier attempt has created the keyspace.
     Probe::new(world, 0).ask_unless(&create(world), |kind| kind == ErrorKind::Rejected).await;
-    let (mut probe, padding) = (Probe::new(world, KEYSPACE), padding(world));
+    let mut probe = Probe::new(world, KEYSPACE);
+    let padding = padding(world);
     let mut ask = async |command: String| {
         let reply = probe.ask_unless(&command, ErrorKind::is_out_of_capacity);
         match runtime::timeout(SERVE_TIMEOUT, reply).await {

@@ -55,7 +55,8 @@ impl Losses {
 
 /// Returns the time from which a key of `MODEL` that was written after `since_ns` may be missing.
 pub(crate) fn first_loss_ns(world: &World, key: &[u8], since_ns: u64) -> Option<u64> {
-    let (losses, rules) = (&world.keyspaces.borrow().losses, world.rules.borrow());
+    let losses = &world.keyspaces.borrow().losses;
+    let rules = world.rules.borrow();
     if losses.doubts.contains_key(key) {
         return Some(since_ns);
     }

@@ -120,8 +120,8 @@ async fn select(world: &World, session: &mut PushSession) -> Option<()> {
     }
     let mut random = Random::new(world.plan.seed, Client::WORKLOAD.name());
     let replicas = world.plan.server_count().min(*random.pick(&[3, 3, 3, 5]));
-    let (conflicts, budget) =
-        (random.pick(&["siblings", "lww"]), random.pick(&[64 << 10, 16 << 20]));
+    let conflicts = random.pick(&["siblings", "lww"]);
+    let budget = random.pick(&[64 << 10, 16 << 20]);
     let create = format!(
         "EVENKEEL KEYSPACE CREATE merging NUMBER {KEYSPACE} REPLICATION multi-master SHARDS 1 \
          REPLICAS {replicas} CONFLICTS {conflicts} MEMORY-MAX {budget}"
@@ -149,7 +149,8 @@ async fn write(
             "hset" | "sadd" => Effect::Assign,
             _ => Effect::Remove,
         };
-        let (id, all) = (checker.begin(reach), KEYS.iter().find(|it| it.0 == kind)?.2.concat());
+        let id = checker.begin(reach);
+        let all = KEYS.iter().find(|it| it.0 == kind)?.2.concat();
         for changed in all.into_iter().filter(|it| Some(*it) == name || verb.starts_with("del-")) {
             checker.write(id, format!("{key} {changed}"), effect);
         }
@@ -174,8 +175,8 @@ async fn read(
     index: usize,
 ) -> Option<Reply> {
     let (kind, command, names) = KEYS[index];
-    let (key, id) =
-        (format!("{PREFIX}{kind}{group}"), world.keyspaces.borrow_mut().merges.begin(reach));
+    let key = format!("{PREFIX}{kind}{group}");
+    let id = world.keyspaces.borrow_mut().merges.begin(reach);
     let reply = send(world, session, (id, reach), command, &key).await?;
     if reply.is_error() {
         return Some(reply);

@@ -40,11 +40,12 @@ pub(super) fn start(simulation: &World) {
 /// Draws the settings, and in half of the runs pauses the rebalancer for a while.
 async fn operate() {
     let world = &*world();
-    let (mut random, mut probe) =
-        (Random::new(world.plan.seed, WORKLOAD.name()), Probe::new(world, 0));
+    let mut random = Random::new(world.plan.seed, WORKLOAD.name());
+    let mut probe = Probe::new(world, 0);
     let mut set =
         async |settings: &str| probe.ask(&format!("EVENKEEL REBALANCER SET {settings}")).await;
-    let (delay_ms, count) = (random.pick(&[1_000, 1_000, 2_500]), random.pick(&[1, 3, 12]));
+    let delay_ms = random.pick(&[1_000, 1_000, 2_500]);
+    let count = random.pick(&[1, 3, 12]);
     set(&format!("DELAY-MS {delay_ms} MOVES-MAX {count}")).await;
     if random.coin() {
         simulated::sleep_true(world.plan.duration / 4).await;
@@ -84,7 +85,8 @@ async fn check_brief_outage(world: &Rc<World>) -> Checked {
     administer(world, &format!("REBALANCER SET DELAY-MS {}", LONG_DELAY.as_millis())).await?;
     simulated::sleep_true(LONG_DELAY - BRIEF_OUTAGE).await;
     wait_until_idle(world).await?;
-    let (name, before) = (host_name(world.plan.victim), replicas(world));
+    let name = host_name(world.plan.victim);
+    let before = replicas(world);
     world.note(&format!("{name} is isolated for less than the delay"));
     injector::isolate(world, world.plan.victim, BRIEF_OUTAGE).await;
     if replicas(world) != before {

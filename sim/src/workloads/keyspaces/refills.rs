@@ -54,7 +54,8 @@ impl NamedClient for Client {
     ) -> Option<()> {
         let is_durable = operand.is_multiple_of(2);
         select(session, "refills", KEYSPACES[usize::from(!is_durable)]).await?;
-        let (id, row_count) = (format!("{}-{}", self.index, simulated::now_ns()), 1 + operand / 2);
+        let id = format!("{}-{}", self.index, simulated::now_ns());
+        let row_count = 1 + operand / 2;
         let mut lines = match verb {
             "refill" => refill(world, &id, row_count),
             "add" => vec![format!("SET {PREFIX}added:{id} 1"), format!("INCR {PREFIX}count")],

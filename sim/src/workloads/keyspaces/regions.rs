@@ -75,7 +75,8 @@ async fn run(world: &World, latency_ms: u64, outage: Duration) -> Checked {
     let leaders = || {
         (world.invariants.borrow().leaderships(), running(world).map(|node| node.map_epoch()).max())
     };
-    let (leaders_before, replicas_before) = (leaders(), replicas(world));
+    let leaders_before = leaders();
+    let replicas_before = replicas(world);
     for zone in 0..ZONE_COUNT {
         clients.run_while_cut_off(world, zone, STALL).await?;
         clients.run_for(2 * PAUSE).await?;
@@ -132,7 +133,8 @@ impl Clients {
                         session.ask(&format!("INCR visits{key}"), 1).await.unwrap_or(Reply::Null);
                     let took_ns = simulated::now_ns() - began_ns;
                     if !matches!(reply, Reply::Integer(_)) || self.latency_ns <= took_ns {
-                        let (name, reply) = (host_name(node), describe(&reply));
+                        let name = host_name(node);
+                        let reply = describe(&reply);
                         return Err(format!(
                             "{name} replies {reply} after {} ms",
                             took_ns / 1_000_000

@@ -39,7 +39,8 @@ pub(super) fn values_of(step: &str, reply: &Reply) -> Result<Vec<Reply>, String>
     let (Some(command), Reply::Array(items)) = (scan_of(step), reply) else {
         return Ok(Vec::new());
     };
-    let (mut values, mut keys) = (vec![Reply::Null; KEY_COUNT as usize], Vec::new());
+    let mut values = vec![Reply::Null; KEY_COUNT as usize];
+    let mut keys = Vec::new();
     for item in items.chunks(2) {
         let number = (0..values.len()).find(|it| item[0] == Reply::bulk(format!("key:{it}")));
         let (Some(number), [Reply::Bulk(key), value]) = (number, item) else {
@@ -59,7 +60,8 @@ pub(super) async fn check(world: &World, probe: &mut Probe<'_>) {
     let list = format!("EVENKEEL KEYSPACE RANGES {}", probe.keyspace);
     loop {
         let ranges = probe.ask(&list).await;
-        let (size, keys) = (probe.ask("DBSIZE").await, probe.ask("KEYS *").await);
+        let size = probe.ask("DBSIZE").await;
+        let keys = probe.ask("KEYS *").await;
         if let (Some(0), Some(stored)) = (sum(&ranges, "filling"), sum(&ranges, "keys")) {
             let is_listed = matches!(&keys, Reply::Array(keys) if keys.len() as i64 == stored);
             if is_listed && size == Reply::Integer(stored) {

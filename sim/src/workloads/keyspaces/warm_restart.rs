@@ -227,7 +227,8 @@ async fn read_keys(probe: &mut Probe<'_>, expected: Expected) {
             Expected::ValueOrMiss(_) | Expected::Miss => reply == Reply::Null,
         };
         if !is_right {
-            let (keyspace, node) = (probe.keyspace, host_name(probe.first_node()));
+            let keyspace = probe.keyspace;
+            let node = host_name(probe.first_node());
             return fail(format!(
                 "after a restart, {node} returns {reply:?} for warm:{key} in keyspace {keyspace}; \
                  expected {expected:?} and the same TTL"

@@ -35,7 +35,8 @@ pub(crate) fn start_options(world: &World, index: NodeIndex, config: &NodeConfig
 
 /// The nodes go round the zones, and each host has two nodes.
 fn profile(index: NodeIndex) -> NodeProfile {
-    let (mut profile, zone) = (NodeProfile::default(), index % ZONE_COUNT);
+    let mut profile = NodeProfile::default();
+    let zone = index % ZONE_COUNT;
     profile.zone = Some(format!("zone-{zone}"));
     profile.host = Some(format!("host-{zone}-{}", index / ZONE_COUNT / 2));
     profile.weight = 1 + index as u32 % 2;

@@ -12,7 +12,8 @@ pub(super) fn key() -> String {
 
 /// Adds two jobs in the same millisecond.
 pub(super) async fn append(world: &World, session: &mut PushSession) -> Option<()> {
-    let (key, jobs) = (key(), [(); 2].map(|()| world.deliveries.borrow_mut().begin_push()));
+    let key = key();
+    let jobs = [(); 2].map(|()| world.deliveries.borrow_mut().begin_push());
     let adds = jobs.map(|job| {
         format!(
             "XADD {key} * job {job:0>size$}\n",

@@ -21,7 +21,8 @@ const FAILURE_COUNT_MAX: usize = 2;
 
 pub(crate) async fn check(simulation: &World) {
     let work = async || {
-        let (world, mut failures) = (world(), Vec::new());
+        let world = world();
+        let mut failures = Vec::new();
         for (keyspace, nodes) in [(0, [0, 1, 2]), (2, [2, 1, 0]), (0, [1, 2, 0])] {
             while let Err(failure) =
                 trial(&world, keyspace, nodes).await.ok_or(None).and_then(|it| it.map_err(Some))
@@ -48,9 +49,11 @@ async fn trial(world: &World, keyspace: u8, nodes: [usize; 3]) -> Option<Result<
     let connect = async |node| {
         PushSession::connect(world, node % world.hosts.len(), &[format!("SELECT {keyspace}")]).await
     };
-    let (mut producer, mut pops) = (connect(0).await?, Vec::new());
+    let mut producer = connect(0).await?;
+    let mut pops = Vec::new();
     for node in nodes {
-        let (mut session, command) = (connect(node).await?, format!("BLPOP {urgent} {bulk} 2"));
+        let mut session = connect(node).await?;
+        let command = format!("BLPOP {urgent} {bulk} 2");
         pops.push(runtime::spawn(async move {
             session.with_timeout(20 * PAUSE).ask(&command, 1).await
         }));

@@ -51,7 +51,8 @@ async fn try_all(world: &World) -> Option<()> {
     let keys = KEY_COUNT..KEY_COUNT + CHANGES.len() as u64;
     pair.fill_cache(keys.clone()).await?;
     for key in keys.clone() {
-        let (form, (writer, session)) = (pair.random.pick(&FORMS), &mut pair.writer);
+        let form = pair.random.pick(&FORMS);
+        let (writer, session) = &mut pair.writer;
         session.ask_as(form, &writer.command(key, 1)).await?;
     }
     pair.verify(world, keys).await?;
@@ -73,7 +74,8 @@ async fn try_all(world: &World) -> Option<()> {
 
 impl Pair {
     async fn fill_cache(&mut self, keys: Range<u64>) -> Option<()> {
-        let ((reader, tracked), (writer, session)) = (&mut self.reader, &mut self.writer);
+        let (reader, tracked) = &mut self.reader;
+        let (writer, session) = &mut self.writer;
         // The first key expires soon, so it is written last and read first.
         for key in keys.clone().rev() {
             session.ask(&writer.command(key, 0), 1).await?;
@@ -88,7 +90,8 @@ impl Pair {
 
     /// Reads the keys only after the wait, because a read would announce an expiry by itself.
     async fn verify(&mut self, world: &World, keys: Range<u64>) -> Option<()> {
-        let ((reader, tracked), (writer, session)) = (&mut self.reader, &mut self.writer);
+        let (reader, tracked) = &mut self.reader;
+        let (writer, session) = &mut self.writer;
         for _ in 0..POLL_COUNT_MAX {
             runtime::sleep(POLL_INTERVAL).await;
             reader.poll(tracked).await?;

@@ -120,7 +120,8 @@ fn encode(operation: Operation, keyspace: String, consistency: i32) -> Call {
             Call::Get(v1::GetRequest { keyspace, key: key.into(), consistency })
         }
         Operation::Put { key, value, ttl_ms, condition } => {
-            let (key, value) = (key.into(), value.into());
+            let key = key.into();
+            let value = value.into();
             let expected = Some(match condition {
                 Condition::Absent => Expected::ExpectedExists(false),
                 Condition::Present => Expected::ExpectedExists(true),

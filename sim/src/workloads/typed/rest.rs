@@ -60,8 +60,9 @@ impl Client {
         prefix: &str,
         token: String,
     ) -> Result<Page, Error> {
-        let (keyspace, prefix, token) =
-            (target.keyspace, percent_encode(prefix), percent_encode(&token));
+        let keyspace = target.keyspace;
+        let prefix = percent_encode(prefix);
+        let token = percent_encode(&token);
         let mut url =
             format!("/v1/keyspaces/{keyspace}/keys?values=true&prefix={prefix}&page_token={token}");
         url.extend(target.level.map(|level| format!("&consistency={level}")));

@@ -165,7 +165,8 @@ impl Session {
         key: &str,
     ) -> Result<Response, Failure> {
         let scan = async {
-            let (mut item, mut token) = (None, String::new());
+            let mut item = None;
+            let mut token = String::new();
             loop {
                 let entries;
                 (entries, token) = match self {

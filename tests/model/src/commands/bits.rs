@@ -28,7 +28,8 @@ const FIELD_OPERATIONS: &[&str] = &[
 ];
 
 fn set_bit(it: &mut Evaluation<'_>, words: &[Vec<u8>]) -> Outcome {
-    let (at, new) = (offset(&words[1], 1)?, bit(&words[2])?);
+    let at = offset(&words[1], 1)?;
+    let new = bit(&words[2])?;
     let old = string_entry(it, &words[0])?;
     let mut bits = to_bits(old.as_ref().map_or(&[], |it| &it.value));
     bits.resize(bits.len().max(at + 1), false);
@@ -107,7 +108,9 @@ fn bit_field(it: &mut Evaluation<'_>, words: &[Vec<u8>], may_write: bool) -> Out
     let old = string_entry(it, &words[0])?;
     let mut bits = to_bits(old.as_ref().map_or(&[], |it| &it.value));
     let mut rest = words[1..].iter().map(|word| word.to_ascii_uppercase());
-    let (mut replies, mut overflow, mut has_written) = (Vec::new(), b"WRAP".to_vec(), false);
+    let mut replies = Vec::new();
+    let mut overflow = b"WRAP".to_vec();
+    let mut has_written = false;
     while let Some(verb) = rest.next() {
         let mut next = || rest.next().ok_or(Rejected);
         if verb == b"OVERFLOW" {

@@ -133,7 +133,8 @@ pub(super) fn random(items: Vec<Item>, words: &Words, flag: &str) -> Outcome {
         let names: Vec<_> = items.into_iter().map(|(name, _)| Expected::bulk(name)).collect();
         return Ok(if names.is_empty() { Expected::NULL } else { Expected::OneOf(names) });
     };
-    let (count, has_values) = (integer(count)?, has_flag(rest, flag)?);
+    let count = integer(count)?;
+    let has_values = has_flag(rest, flag)?;
     let may_repeat = count < 0 && !items.is_empty();
     let count = count.checked_abs().ok_or(Rejected)? as usize;
     let count = if may_repeat { count } else { count.min(items.len()) };
@@ -158,7 +159,8 @@ pub(super) fn scan(it: &mut Evaluation<'_>, mut items: Vec<Item>, words: &Words)
     if !is_partial {
         return Ok(Expected::Array(vec![Expected::bulk("0"), unordered(items)]));
     }
-    let (counts, groups) = (0..=items.len(), groups(items, true));
+    let counts = 0..=items.len();
+    let groups = groups(items, true);
     let page = Expected::Sample { groups, counts, may_repeat: false };
     Ok(Expected::Array(vec![Expected::bulk(cursor), page]))
 }

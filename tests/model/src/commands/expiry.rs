@@ -43,7 +43,8 @@ impl Unit {
 
 /// Converts an argument to an expiry time. Fails if that overflows.
 pub(super) fn deadline(it: &Evaluation<'_>, number: i64, unit: Unit) -> Result<Interval, Failure> {
-    let (ms, origin) = (number.checked_mul(unit.ms()).ok_or(Rejected)?, unit.origin(it));
+    let ms = number.checked_mul(unit.ms()).ok_or(Rejected)?;
+    let origin = unit.origin(it);
     Ok(Interval {
         earliest_ms: ms.checked_add(origin.earliest_ms - it.time.skew_ms).ok_or(Rejected)?,
         latest_ms: ms.checked_add(origin.latest_ms + it.time.skew_ms).ok_or(Rejected)?,

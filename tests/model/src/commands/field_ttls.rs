@@ -72,8 +72,10 @@ fn ttl(it: &Evaluation<'_>, options: &Options<'_>) -> Result<Option<Ttl>, Failur
 fn set_ex(it: &mut Evaluation<'_>, words: &[Vec<u8>]) -> Outcome {
     let (options, rest) = options(&words[1..], &["NX", "XX", "FNX", "FXX", "KEEPTTL"])?;
     let [_, count, items @ ..] = rest else { return Err(Rejected) };
-    let (items, _) = (pairs(items)?, options.one_of(&TTLS)?);
-    let (on_key, on_fields) = (options.one_of(&["NX", "XX"])?, options.one_of(&["FNX", "FXX"])?);
+    let items = pairs(items)?;
+    options.one_of(&TTLS)?;
+    let on_key = options.one_of(&["NX", "XX"])?;
+    let on_fields = options.one_of(&["FNX", "FXX"])?;
     if at_least(1, count)? != items.len() {
         return Err(Rejected);
     }
@@ -112,7 +114,8 @@ fn get_del(it: &mut Evaluation<'_>, words: &[Vec<u8>]) -> Outcome {
 }
 
 fn get_and_change(it: &mut Evaluation<'_>, key: &[u8], fields: &[Vec<u8>], ttl: Ttl) -> Outcome {
-    let (mut hash, mut values) = (load::<Hash>(it, key)?, Vec::new());
+    let mut hash = load::<Hash>(it, key)?;
+    let mut values = Vec::new();
     for field in fields {
         values.push(Expected::bulk_or_null(hash.get(field).map(|entry| entry.value.clone())));
         match (ttl, hash.get_mut(field)) {
@@ -140,7 +143,8 @@ fn expire(it: &mut Evaluation<'_>, words: &[Vec<u8>], unit: Unit) -> Outcome {
     let fields = fields(&words[2 + usize::from(condition.is_some())..])?;
     let number = at_least(0, &words[1])? as i64;
     let new = deadline(it, number, unit)?;
-    let (mut hash, mut replies) = (load::<Hash>(it, &words[0])?, Vec::new());
+    let mut hash = load::<Hash>(it, &words[0])?;
+    let mut replies = Vec::new();
     for (position, field) in fields.iter().enumerate() {
         // If two intervals overlap, the reply decides their order.
         let was_set = it.observed.elements().get(position) != Some(&Reply::Integer(0));

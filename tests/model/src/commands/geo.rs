@@ -65,7 +65,8 @@ struct Point {
 
 impl Point {
     fn parse(longitude: &[u8], latitude: &[u8]) -> Result<Point, Failure> {
-        let (longitude, latitude) = (float(longitude)?, float(latitude)?);
+        let longitude = float(longitude)?;
+        let latitude = float(latitude)?;
         let is_valid = longitude.abs() <= 180.0 && latitude.abs() <= LATITUDE_MAX;
         is_valid.then_some(Point { longitude, latitude }).ok_or(Rejected)
     }
@@ -168,13 +169,15 @@ fn search(
     options: &Options<'_>,
     target: Option<&[u8]>,
 ) -> Outcome {
-    let (count, is_any) = (options.integers("COUNT")?.pop(), options.has("ANY"));
+    let count = options.integers("COUNT")?.pop();
+    let is_any = options.has("ANY");
     let has_details = options.last_of(&["WITHDIST", "WITHHASH", "WITHCOORD"]).is_some();
     if count.map_or(is_any, |count| count < 1) || has_details && target.is_some() {
         return Err(Rejected);
     }
     let set: SortedSet = load(it, key)?;
-    let (mut found, order) = (nearest_first(&set, options)?, options.last_of(&["ASC", "DESC"]));
+    let mut found = nearest_first(&set, options)?;
+    let order = options.last_of(&["ASC", "DESC"]);
     if order == Some("DESC") {
         found.reverse();
     }
@@ -189,7 +192,8 @@ fn search(
         return Ok(Expected::count(count));
     }
     let replies = found.into_iter().map(|(member, distance)| {
-        let (score, mut parts) = (set[&member], vec![Expected::bulk(member)]);
+        let score = set[&member];
+        let mut parts = vec![Expected::bulk(member)];
         parts.extend(options.has("WITHDIST").then(|| distance_reply(distance)));
         parts.extend(options.has("WITHHASH").then(|| Expected::integer(score.get() as i64)));
         parts.extend(options.has("WITHCOORD").then(|| Point::of(&score).reply()));

@@ -28,7 +28,8 @@ pub(super) const MODELS: &[Model] = &[
         random(items(it, &words[0])?, &words[1..], "WITHVALUES")
     }),
     read("hscan", -3, "key cursor", |it, words| {
-        let (mut items, mut rest) = (items(it, &words[0])?, words[1..].to_vec());
+        let mut items = items(it, &words[0])?;
+        let mut rest = words[1..].to_vec();
         if let Some(at) = (1..rest.len()).find(|at| rest[*at].eq_ignore_ascii_case(b"NOVALUES")) {
             rest.remove(at);
             items.iter_mut().for_each(|(_, value)| *value = None);
@@ -58,7 +59,8 @@ fn items(it: &mut Evaluation<'_>, key: &[u8]) -> Result<Vec<Item>, Failure> {
 }
 
 fn set(it: &mut Evaluation<'_>, words: &[Vec<u8>]) -> Outcome {
-    let (mut hash, mut count) = (load::<Hash>(it, &words[0])?, 0);
+    let mut hash = load::<Hash>(it, &words[0])?;
+    let mut count = 0;
     for [field, value] in pairs(&words[1..])? {
         let entry = Entry { value: value.clone(), deadline: None };
         count += usize::from(hash.insert(field.clone(), entry).is_none());

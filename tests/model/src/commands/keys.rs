@@ -50,7 +50,8 @@ fn count(it: &mut Evaluation<'_>, keys: &[Vec<u8>]) -> Outcome {
 
 /// Returns whether the entry moved, or `None` if the source is absent.
 fn rename(it: &mut Evaluation<'_>, words: &[Vec<u8>], replaces: bool) -> Option<bool> {
-    let (source, target) = (&words[0], &words[1]);
+    let source = &words[0];
+    let target = &words[1];
     let entry = it.get(source)?;
     if source == target || !replaces && it.get(target).is_some() {
         return Some(false);
@@ -62,7 +63,8 @@ fn rename(it: &mut Evaluation<'_>, words: &[Vec<u8>], replaces: bool) -> Option<
 
 /// `DB` is assumed to name the current keyspace.
 fn copy(it: &mut Evaluation<'_>, words: &[Vec<u8>]) -> Outcome {
-    let (source, target) = (&words[0], &words[1]);
+    let source = &words[0];
+    let target = &words[1];
     let options = Options::parse(&words[2..], COPY_OPTIONS)?;
     options.integers("DB")?;
     if source == target {

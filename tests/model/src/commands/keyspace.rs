@@ -88,7 +88,8 @@ fn random_key(it: &mut Evaluation<'_>, _: &[Vec<u8>]) -> Outcome {
 
 /// A server may count expired keys that it has not deleted yet.
 fn size(it: &mut Evaluation<'_>, _: &[Vec<u8>]) -> Outcome {
-    let (state, now_ms) = (&it.state, it.time.now.latest_ms);
+    let state = &it.state;
+    let now_ms = it.time.now.latest_ms;
     let deadlines = state.keys.values().map(|entry| entry.deadline);
     let least = deadlines.filter(|at| at.is_none_or(|at| now_ms < at.earliest_ms)).count();
     let least = if it.context.is_cache { 0 } else { least };

@@ -14,7 +14,8 @@ fn lcs(it: &mut Evaluation<'_>, words: &[Vec<u8>]) -> Outcome {
     let options = Options::parse(&words[2..], OPTIONS)?;
     let length_min = options.integers("MINMATCHLEN")?.pop().unwrap_or(0);
     let mut string = |key| load::<Vec<u8>>(it, key).map_err(|_| Rejected);
-    let (one, other) = (string(&words[0])?, string(&words[1])?);
+    let one = string(&words[0])?;
+    let other = string(&words[1])?;
     let pairs = common_positions(&one, &other);
     let length = Expected::count(pairs.len());
     let describe = |run: &[[usize; 2]]| {
@@ -46,7 +47,9 @@ fn common_positions(one: &[u8], other: &[u8]) -> Vec<[usize; 2]> {
                 diagonal.max(lengths[row][column + 1]).max(lengths[row + 1][column]);
         }
     }
-    let (mut row, mut column, mut pairs) = (one.len(), other.len(), Vec::new());
+    let mut row = one.len();
+    let mut column = other.len();
+    let mut pairs = Vec::new();
     while lengths[row][column] != 0 {
         if one[row - 1] == other[column - 1] {
             (row, column) = (row - 1, column - 1);

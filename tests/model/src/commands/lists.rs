@@ -155,7 +155,8 @@ fn get(it: &mut Evaluation<'_>, words: &[Vec<u8>]) -> Outcome {
 }
 
 fn set(it: &mut Evaluation<'_>, words: &[Vec<u8>]) -> Outcome {
-    let (mut list, index) = (load::<List>(it, &words[0])?, integer(&words[1])?);
+    let mut list = load::<List>(it, &words[0])?;
+    let index = integer(&words[1])?;
     let Some(at) = positions(index, index, list.len()).next() else {
         return Ok(Expected::Error("ERR"));
     };
@@ -177,7 +178,8 @@ fn insert(it: &mut Evaluation<'_>, words: &[Vec<u8>]) -> Outcome {
 }
 
 fn remove(it: &mut Evaluation<'_>, words: &[Vec<u8>]) -> Outcome {
-    let (list, count) = (load::<List>(it, &words[0])?, integer(&words[1])?);
+    let list = load::<List>(it, &words[0])?;
+    let count = integer(&words[1])?;
     let mut found: Vec<_> = search_order(&list, count).filter(|at| list[*at] == words[2]).collect();
     if count != 0 {
         found.truncate(count.unsigned_abs() as usize);
@@ -193,7 +195,8 @@ fn find(it: &mut Evaluation<'_>, words: &[Vec<u8>]) -> Outcome {
     if ranks.contains(&0) {
         return Err(Rejected);
     }
-    let (list, rank) = (load::<List>(it, &words[0])?, *ranks.last().unwrap_or(&1));
+    let list = load::<List>(it, &words[0])?;
+    let rank = *ranks.last().unwrap_or(&1);
     let searched = search_order(&list, rank).take(limit(&options, "MAXLEN")?);
     let found = searched.filter(|at| list[*at] == words[1]).skip(rank.unsigned_abs() as usize - 1);
     let mut found = found.take(limit(&options, "COUNT")?).map(Expected::count);

@@ -27,11 +27,13 @@ fn evaluate(it: &mut Evaluation<'_>, key: &[u8], options: &Options<'_>) -> Outco
     if patterns.is_empty() {
         patterns.push(b"#");
     }
-    let (count, mut values) = (usize::try_from(count).unwrap_or(usize::MAX), Vec::new());
+    let count = usize::try_from(count).unwrap_or(usize::MAX);
+    let mut values = Vec::new();
     for element in sorted(it, key, options)?.iter().skip(offset).take(count) {
         values.extend(patterns.iter().map(|pattern| look_up(it, pattern, element)));
     }
-    let (count, values) = (values.len(), values.into_iter());
+    let count = values.len();
+    let values = values.into_iter();
     let Some(target) = options.value("STORE") else {
         return Ok(Expected::Array(values.map(Expected::bulk_or_null).collect()));
     };

@@ -150,14 +150,17 @@ pub(super) fn exceeds_old_arity(name: &str, word_count: usize) -> bool {
 pub(super) fn add(it: &mut Evaluation<'_>, words: &[Vec<u8>]) -> Outcome {
     let flags = words[1..].chunks(1).take_while(|word| Options::parse(word, ZADD_FLAGS).is_ok());
     let (flags, rest) = words[1..].split_at(flags.count());
-    let (flags, pairs) = (Options::parse(flags, ZADD_FLAGS)?, pairs(rest)?);
+    let flags = Options::parse(flags, ZADD_FLAGS)?;
+    let pairs = pairs(rest)?;
     flags.one_of(&["NX", "XX"])?;
     let condition = flags.one_of(&["NX", "GT", "LT"])?;
     if pairs.is_empty() || flags.has("INCR") && pairs.len() != 1 {
         return Err(Rejected);
     }
     let mut set: SortedSet = load(it, &words[0])?;
-    let (old_count, mut changed_count, mut last) = (set.len(), 0, Expected::NULL);
+    let old_count = set.len();
+    let mut changed_count = 0;
+    let mut last = Expected::NULL;
     for [score, member] in pairs {
         let old = set.get(member).map(|score| score.get());
         let new = number(score)? + old.filter(|_| flags.has("INCR")).unwrap_or(0.0);
@@ -273,8 +276,11 @@ fn query(
     words: &[Vec<u8>],
     fixed: Option<(By, Order)>,
 ) -> Result<(Members, bool), Failure> {
-    let ((mut by, mut order), mut rest) = (fixed.unzip(), words[3..].iter());
-    let (mut has_scores, mut offset, mut count) = (false, 0, -1);
+    let (mut by, mut order) = fixed.unzip();
+    let mut rest = words[3..].iter();
+    let mut has_scores = false;
+    let mut offset = 0;
+    let mut count = -1;
     while let Some(word) = rest.next() {
         let mut next = || integer(rest.next().ok_or(Rejected)?);
         match &word.to_ascii_uppercase()[..] {
@@ -309,7 +315,8 @@ fn select(
         let range = positions(integer(&words[1])?, integer(&words[2])?, members.len());
         return Ok(members.drain(range).collect());
     }
-    let (start, stop) = (Bound::parse(&words[1], by)?, Bound::parse(&words[2], by)?);
+    let start = Bound::parse(&words[1], by)?;
+    let stop = Bound::parse(&words[2], by)?;
     let (min, max) = if order == Ascending { (start, stop) } else { (stop, start) };
     it.is_unspecified |= by == Lex && members.iter().any(|(_, score)| *score != members[0].1);
     members.retain(|one| min.admits(one, Ordering::Greater) && max.admits(one, Ordering::Less));
@@ -367,7 +374,9 @@ fn combine(
     let (keys, options) = counted_keys(words)?;
     let sources = keys.iter().map(|key| Ok((source(it, key)?, 1.0)));
     let mut sources: Vec<(SortedSet, f64)> = sources.collect::<Result<_, _>>()?;
-    let (mut rest, mut aggregate, mut has_scores) = (options.iter(), AGGREGATES[0].1, false);
+    let mut rest = options.iter();
+    let mut aggregate = AGGREGATES[0].1;
+    let mut has_scores = false;
     while let Some(word) = rest.next() {
         match &word.to_ascii_uppercase()[..] {
             b"WITHSCORES" => has_scores = true,

@@ -170,7 +170,8 @@ fn m_set_nx(it: &mut Evaluation<'_>, words: &[Vec<u8>]) -> Outcome {
 fn m_set_ex(it: &mut Evaluation<'_>, words: &Words) -> Outcome {
     let (pairs, options) = counted_pairs(words)?;
     let options = Options::parse(options, MSETEX_OPTIONS)?;
-    let (condition, deadline) = (options.one_of(&["NX", "XX"])?, deadline_option(it, &options)?);
+    let condition = options.one_of(&["NX", "XX"])?;
+    let deadline = deadline_option(it, &options)?;
     let mut old = Vec::new();
     if condition.is_some() || options.has("KEEPTTL") {
         old.extend(pairs.iter().map(|[key, _]| it.get(key)));
@@ -215,7 +216,8 @@ fn append(it: &mut Evaluation<'_>, words: &[Vec<u8>]) -> Outcome {
 }
 
 fn get_range(it: &mut Evaluation<'_>, words: &[Vec<u8>]) -> Outcome {
-    let (first, last) = (integer(&words[1])?, integer(&words[2])?);
+    let first = integer(&words[1])?;
+    let last = integer(&words[2])?;
     let value = string(it, &words[0])?.unwrap_or_default();
     if last < first && first < 0 {
         return Ok(Expected::bulk(""));

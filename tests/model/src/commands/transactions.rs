@@ -74,7 +74,8 @@ fn exec(it: &mut Evaluation<'_>, _: &[Vec<u8>]) -> Outcome {
     if watch.must_abort || watch.may_abort && it.choose() {
         return Ok(Expected::NULL);
     }
-    let (observed, mut expected) = (it.observed.elements(), Vec::new());
+    let observed = it.observed.elements();
+    let mut expected = Vec::new();
     for (position, command) in queue.iter().enumerate() {
         it.observed = observed.get(position).unwrap_or(&Reply::Null);
         expected.push(execute(it, command));

@@ -153,7 +153,8 @@ impl Generator {
     }
 
     fn time(&mut self, placeholder: &str) -> String {
-        let (step, kind) = (1 + self.below(4), self.below(12));
+        let step = 1 + self.below(4);
+        let kind = self.below(12);
         // Milliseconds on both sides of the rounding to seconds.
         let fraction = self.pick(&[0, 0, 499, 500]);
         let number = match (placeholder, kind) {

@@ -41,7 +41,8 @@ impl Generator {
     /// Makes two sequences in five use hashes, lists, sets and sorted sets. Each hash tag gets as
     /// many keys for them as it has for strings, but at most three.
     pub fn enable_collections(&mut self) {
-        let (first, count) = (self.below(self.types().len()), self.options.keys_per_tag);
+        let first = self.below(self.types().len());
+        let count = self.options.keys_per_tag;
         self.type_indexes = (first..first + self.keys.len()).collect();
         for keys in &mut self.keys {
             keys.truncate(count);
@@ -111,7 +112,8 @@ impl Generator {
 
     /// Draws a command for the scope of the sequence.
     pub(super) fn scoped_command(&mut self) -> Command {
-        let (scope, mut candidates) = (self.scope, self.key_commands.clone());
+        let scope = self.scope;
+        let mut candidates = self.key_commands.clone();
         match scope {
             Scope::Collections(_) if self.one_in(8) => {
                 candidates.retain(|it| type_of(it).is_none())

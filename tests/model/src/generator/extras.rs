@@ -71,7 +71,8 @@ impl Generator {
     pub(super) fn extra_sequence(&mut self) -> Vec<Command> {
         let topic = if self.one_in(3) { self.pick(&TOPICS[..2]) } else { self.pick(&TOPICS) };
         (self.scope, self.is_one_tag) = (Scope::Extras(topic), true);
-        let (key, has_wrong_type) = (self.key(), self.one_in(12));
+        let key = self.key();
+        let has_wrong_type = self.one_in(12);
         let mut commands = if topic == Topic::Sort { self.prepare_sort() } else { Vec::new() };
         if has_wrong_type || topic == Topic::Sort || self.one_in(8) {
             commands.push(self.on_key("DEL", &key, ""));

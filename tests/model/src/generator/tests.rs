@@ -89,7 +89,8 @@ fn multi_key_commands_interleave_hash_tags() {
 
 #[test]
 fn an_unknown_key_is_replaced_and_deleted() {
-    let (mut generator, mut checker) = (generator(SEED), Checker::new(Server::Evenkeel, b"p:"));
+    let mut generator = generator(SEED);
+    let mut checker = Checker::new(Server::Evenkeel, b"p:");
     let key = generator.key();
     checker.record_unknown(&vec![b"INCR".to_vec(), key.clone()]);
     let deletion = generator.retire_unknown_keys(&checker).unwrap();

@@ -171,7 +171,9 @@ impl Generator {
         let weighted = |&(weight, template)| std::iter::repeat_n(template, weight);
         let template = self.pick(&Vec::from_iter(theme.templates().iter().flat_map(weighted)));
         let tag = self.below(self.keys.len());
-        let (first, step, same) = (self.below(3), 1 + self.below(2), self.element());
+        let first = self.below(3);
+        let step = 1 + self.below(2);
+        let same = self.element();
         let mut expand = |word: &str| match word {
             "$a" => vec![self.keys[tag][first].clone()],
             "$b" => vec![self.keys[tag][(first + step) % 3].clone()],

@@ -63,7 +63,8 @@ pub(super) fn of(history: &History, tolerance: Tolerance) -> Vec<Operation> {
 }
 
 fn divide(number: usize, pipeline: &[Exchange], operations: &mut Vec<Operation>) {
-    let (mut steps, mut watched) = (Vec::new(), BTreeSet::new());
+    let mut steps = Vec::new();
+    let mut watched = BTreeSet::new();
     let mut sent_ns = 0;
     for exchange in pipeline {
         // An unanswered command has the time at which its pipeline began.
@@ -285,8 +286,8 @@ fn remove_unpredictable(operations: &mut Vec<Operation>, tolerance: Tolerance) {
 fn link(operations: &mut [Operation], tolerance: Tolerance) {
     let mut by_pipeline = BTreeMap::<usize, Vec<usize>>::new();
     for index in 0..operations.len() {
-        let (later, earlier) =
-            (&operations[index], by_pipeline.entry(operations[index].pipeline).or_default());
+        let later = &operations[index];
+        let earlier = by_pipeline.entry(operations[index].pipeline).or_default();
         let precedes = |earlier: &Operation| {
             let changes_phase =
                 earlier.writes && later.is_plain_read() || earlier.is_plain_read() && later.writes;

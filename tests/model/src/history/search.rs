@@ -113,7 +113,8 @@ impl Search<'_> {
             .peekable();
         let first = open.peek().map_or(self.operations.len(), |(_, index)| *index);
         // An operation cannot come next if another had ended before it was sent.
-        let (mut answered, mut limit_ns) = (Vec::new(), u64::MAX);
+        let mut answered = Vec::new();
+        let mut limit_ns = u64::MAX;
         for (ended_ns, index) in open {
             if limit_ns < self.operations[index].sent_ns {
                 break;
@@ -138,7 +139,8 @@ impl Search<'_> {
 
     /// Returns the node after an operation, unless it has been tried.
     fn after(&mut self, node: &Node, index: usize, state: State) -> Option<Node> {
-        let (mut done, operation) = (node.done.clone(), &self.operations[index]);
+        let mut done = node.done.clone();
+        let operation = &self.operations[index];
         // Writes of one pipeline with unknown outcomes keep their order, so the earlier ones are now lost.
         let skipped = operation.after.iter().filter(|_| operation.ended_ns.is_none());
         skipped.chain([&index]).for_each(|index| done[index / 64] |= 1 << (index % 64));
@@ -192,9 +194,11 @@ impl Search<'_> {
     ) -> Result<Result<Vec<State>, Mismatches>, Undecided> {
         let since_ns = self.tolerance.loses_keys_since;
         let may_lose = since_ns.is_some_and(|ns| operation.ended_ns.is_none_or(|end| ns <= end));
-        let (context, time) = (&self.contexts[usize::from(may_lose)], operation.time);
-        let (mut results, mut mismatches, mut choices) =
-            (Vec::new(), Vec::new(), Choices::default());
+        let context = &self.contexts[usize::from(may_lose)];
+        let time = operation.time;
+        let mut results = Vec::new();
+        let mut mismatches = Vec::new();
+        let mut choices = Choices::default();
         loop {
             self.steps_left = self.steps_left.checked_sub(1).ok_or(Undecided)?;
             let mut state = state.clone();
@@ -206,7 +210,8 @@ impl Search<'_> {
                     && self.follows_range_removal(operation);
                 state.connection.watch = watch;
             }
-            let (observed, is_unspecified) = (&Reply::Null, false);
+            let observed = &Reply::Null;
+            let is_unspecified = false;
             let mut evaluation = Evaluation {
                 state,
                 context,

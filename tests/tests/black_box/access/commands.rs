@@ -205,7 +205,8 @@ fn a_prefix_grant_holds_in_transactions_scans_and_other_keyspaces() {
     let grant =
         json!({ "permissions": PERMISSIONS[..4], "keyspace": "default", "prefix": "{t}a:" });
     let key = create_user(&node, "tenant", &json!([grant]));
-    let (mut admin, mut tenant) = (log_in(&node, ADMIN_KEY), log_in(&node, &key));
+    let mut admin = log_in(&node, ADMIN_KEY);
+    let mut tenant = log_in(&node, &key);
     assert_eq!(code(&admin.ask("MSET {t}a:1 own {t}b:1 foreign")), "");
 
     let refused = "XREADGROUP GROUP streams {t}a:1 STREAMS {t}b:1 >, XREAD STREAMS {t}a:1 {t}b:1 0 0, \
@@ -221,7 +222,8 @@ fn a_prefix_grant_holds_in_transactions_scans_and_other_keyspaces() {
     let own = BTreeSet::from(["{t}a:1".to_owned()]);
     assert_eq!(bulk_strings(&tenant.ask("KEYS *")), own);
     assert_eq!(bulk_strings(&tenant.ask("KEYRANGE [{t}a: ({t}a;")), own);
-    let (mut cursor, mut scanned) = ("0".to_owned(), BTreeSet::new());
+    let mut cursor = "0".to_owned();
+    let mut scanned = BTreeSet::new();
     loop {
         let Reply::Array(parts) = tenant.ask(&format!("SCAN {cursor} COUNT 1000")) else {
             panic!()
@@ -307,7 +309,8 @@ fn a_script_has_the_permissions_of_its_caller() {
 #[ignore = "ci"]
 fn a_wait_for_a_fill_ends_with_the_permission() {
     let node = start(&["listen.resp_keyspace=cache"]);
-    let (key, client) = (user_with(&node, &["read", "write"]), &mut node.connect());
+    let key = user_with(&node, &["read", "write"]);
+    let client = &mut node.connect();
     crate::resp::check(client, &format!("AUTH {key}"), "OK");
     crate::resp::check(client, "GETLEASE k 900000", "fill");
     client.send("GETLEASE k 1 BLOCK 900000");

@@ -8,7 +8,8 @@ use super::*;
 #[ignore = "ci"]
 fn an_admin_key_works_as_an_editor_saved_it_and_its_open_mode_gets_a_warning() {
     let temp = TempDir::new();
-    let (file, text) = (temp.path.join("admin.key"), format!("\u{feff}{ADMIN_KEY}\r\n"));
+    let file = temp.path.join("admin.key");
+    let text = format!("\u{feff}{ADMIN_KEY}\r\n");
     fs::write(&file, Vec::from_iter(text.encode_utf16().flat_map(u16::to_le_bytes))).unwrap();
     fs::set_permissions(&file, std::os::unix::fs::PermissionsExt::from_mode(0o666)).unwrap();
     let setting = format!("auth.admin_key_file={}", file.display());
@@ -49,7 +50,8 @@ fn only_an_admin_of_the_cluster_raises_a_budget_past_the_memory() {
 fn a_health_check_starts_no_login_deadline_on_a_connection_with_a_login() {
     let node = start(&[]);
     let connect = || std::net::TcpStream::connect(("127.0.0.1", node.http_port)).unwrap();
-    let (mut shared, head) = (connect(), "GET /livez HTTP/1.1\r\nhost: localhost\r\n");
+    let mut shared = connect();
+    let head = "GET /livez HTTP/1.1\r\nhost: localhost\r\n";
     write!(shared, "{head}authorization: Bearer {ADMIN_KEY}\r\n\r\n{head}\r\n").unwrap();
     log_in(&node, ADMIN_KEY);
     connect().read_to_end(&mut Vec::new()).ok(); // This one is closed at its deadline.
@@ -68,7 +70,8 @@ fn a_page_of_values_fits_a_default_grpc_client_and_metadata_has_no_values() {
         assert_eq!(code(&admin.call(&[b"SET", &[*key], &vec![b'v'; 1_000_000]]).unwrap()), "");
     }
     for (option, count_max) in [("values", 3), ("metadata", 5)] {
-        let (mut token, mut all) = (Some(String::new()), Vec::new());
+        let mut token = Some(String::new());
+        let mut all = Vec::new();
         while let Some(next) = token {
             let path = format!("/v1/keyspaces/default/keys?{option}=true&page_token={next}");
             let page = rest(&node, Some(ADMIN_KEY), "GET", &path, &Value::Null).json();

@@ -35,7 +35,8 @@ fn waiting_requests_end_when_their_user_loses_its_grant_or_is_deleted() {
         wait_for_blocked(admin, 2);
         std::thread::scope(|scope| {
             let lease_path = format!("/v1/keyspaces/cache/leases/{user}?block_ms=600000");
-            let (node, key) = (&node, &key);
+            let node = &node;
+            let key = &key;
             let waiting =
                 scope.spawn(move || rest(node, Some(key), "POST", &lease_path, &Value::Null));
             wait_until("both leases are awaited", || {

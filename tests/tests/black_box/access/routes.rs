@@ -151,7 +151,8 @@ fn a_request_whose_body_arrives_after_a_role_change_gets_the_new_role() {
 fn every_grpc_method_needs_a_login_and_its_permission() {
     let Some(grpcurl) = program("grpcurl") else { return };
     let node = start(&[]);
-    let (lacking, address) = (Lacking::create(&node), format!("127.0.0.1:{}", node.http_port));
+    let lacking = Lacking::create(&node);
+    let address = format!("127.0.0.1:{}", node.http_port);
     let list = |service: &[&str]| {
         output_of(Command::new(&grpcurl).args(["-plaintext", &address, "list"]).args(service))
     };

@@ -45,7 +45,8 @@ fn a_comparison_starts_each_variant() {
     targets.extend(program("redis-server").map(|_| "redis+tls"));
     targets.extend(program("etcd").map(|_| "etcd"));
     for target in targets {
-        let (temp, port) = (TempDir::new(), free_ports(6));
+        let temp = TempDir::new();
+        let port = free_ports(6);
         let options = format!("{SHORT_LOAD} --rounds 1 --set cluster.shards=4 --port {port}");
         let mut compare = command();
         compare.args(["bench", "compare", target]).args(options.split(' '));
@@ -59,7 +60,8 @@ fn a_comparison_starts_each_variant() {
 fn the_suite_skips_a_busy_port_and_writes_its_reports() {
     node_budget::reserve(6);
     let Some(_) = program("redis-server") else { return };
-    let (temp, port) = (TempDir::new(), free_ports(7));
+    let temp = TempDir::new();
+    let port = free_ports(7);
     let _busy = TcpListener::bind(("127.0.0.1", port)).unwrap();
     let words = format!(
         "bench suite --case memory-get --rounds 1 --seconds 1 --keys 2000 \
@@ -78,7 +80,8 @@ fn the_suite_skips_a_busy_port_and_writes_its_reports() {
 #[test]
 #[ignore = "ci"]
 fn the_suite_shows_why_a_server_does_not_start() {
-    let (temp, port) = (TempDir::new(), free_ports(6));
+    let temp = TempDir::new();
+    let port = free_ports(6);
     let words = format!("bench suite --case durable --set cluster.shard=4 --port {port}");
     let output = command().current_dir(&temp.path).args(words.split(' ')).output().unwrap();
     let error = to_result(output).err;

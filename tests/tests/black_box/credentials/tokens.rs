@@ -20,7 +20,8 @@ type Tokens = BTreeMap<String, String>;
 
 /// Returns a directory with key files, and tokens.
 fn generate() -> Option<(TempDir, Tokens)> {
-    let (python, temp) = (python_program("python")?, TempDir::new());
+    let python = python_program("python")?;
+    let temp = TempDir::new();
     let tokens = output_of(Command::new(python).arg("clients/make_tokens.py").arg(&temp.path));
     Some((temp, serde_json::from_str(&tokens).unwrap()))
 }
@@ -170,7 +171,8 @@ fn the_keys_file_has_public_keys_or_a_secret_and_is_read_again() {
 #[ignore = "ci"]
 fn an_unknown_key_id_fetches_the_jwks_at_a_limited_rate() {
     let Some((temp, tokens)) = generate() else { return };
-    let (issuer, started) = (Issuer::start(), std::time::Instant::now());
+    let issuer = Issuer::start();
+    let started = std::time::Instant::now();
     issuer.answer("200 OK", &fs::read_to_string(temp.path.join("all.jwks")).unwrap());
     let node = start(temp, &[&format!("auth.jwt.jwks_url={}", issuer.url)]);
     let mut client = log_in(node.connect(), &tokens["RS256"]);
@@ -189,8 +191,10 @@ fn an_unknown_key_id_fetches_the_jwks_at_a_limited_rate() {
 fn the_jwks_is_fetched_periodically_and_a_failure_keeps_the_keys() {
     let Some((temp, tokens)) = generate() else { return };
     let read = |name: &str| fs::read_to_string(temp.path.join(name)).unwrap();
-    let (all, other) = (read("all.jwks"), read("other.jwks"));
-    let (issuer, elsewhere) = (Issuer::start(), Issuer::start());
+    let all = read("all.jwks");
+    let other = read("other.jwks");
+    let issuer = Issuer::start();
+    let elsewhere = Issuer::start();
     issuer.answer("503 Service Unavailable", &all);
     let url = format!("auth.jwt.jwks_url={}", issuer.url);
     let node = start(temp, &[&url, "auth.jwt.jwks_refresh_ms=1s"]);
@@ -218,7 +222,8 @@ fn the_jwks_is_fetched_periodically_and_a_failure_keeps_the_keys() {
 #[ignore = "ci"]
 fn the_jwks_is_fetched_with_a_rotating_token_and_a_subject_is_mapped_to_roles() {
     let Some((temp, tokens)) = generate() else { return };
-    let (issuer, token_file) = (Issuer::start(), temp.path.join("bearer"));
+    let issuer = Issuer::start();
+    let token_file = temp.path.join("bearer");
     issuer.answer("200 OK", &fs::read_to_string(temp.path.join("all.jwks")).unwrap());
     fs::write(&token_file, "first\n").unwrap();
     let node = start(

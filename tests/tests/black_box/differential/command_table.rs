@@ -54,7 +54,8 @@ fn facts(mut client: Resp) -> BTreeMap<String, BTreeSet<String>> {
 #[test]
 #[ignore = "ci"]
 fn command_describes_each_command_as_valkey_does() {
-    let (node, temp) = (Standalone::start(&[]), TempDir::new());
+    let node = Standalone::start(&[]);
+    let temp = TempDir::new();
     let own = facts(node.connect());
     assert!(own["publish"].contains("flag pubsub"));
     for reference in start_references(&temp) {

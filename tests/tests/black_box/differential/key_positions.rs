@@ -22,7 +22,8 @@ fn items(reply: &Reply) -> &[Reply] {
 #[test]
 #[ignore = "ci"]
 fn command_reports_the_keys_of_every_option() {
-    let (node, temp) = (Standalone::start(&[]), TempDir::new());
+    let node = Standalone::start(&[]);
+    let temp = TempDir::new();
     let references = start_references(&temp);
     let others = references.iter().map(|it| Resp::connect(it.port).unwrap());
     for mut client in others.chain([node.connect()]) {

@@ -43,7 +43,8 @@ fn split_version(line: &str) -> ([u32; 2], &str) {
 }
 
 fn compare(transcript: &str, node_count: u16) {
-    let (data, temp) = (TempDir::new(), TempDir::new());
+    let data = TempDir::new();
+    let temp = TempDir::new();
     let references = start_references(&temp);
     if references.is_empty() {
         return;

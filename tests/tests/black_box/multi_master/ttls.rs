@@ -43,7 +43,8 @@ fn expired_values_free_their_space_and_are_not_counted_while_a_replica_is_down()
     cluster.kill_node(3);
     ok(&mut client, "SET {a}lasting value EX 600");
     for number in 0..50 {
-        let (key, value) = (format!("{{a}}{number}"), incompressible(number, 100_000));
+        let key = format!("{{a}}{number}");
+        let value = incompressible(number, 100_000);
         let reply = client.call(&[b"SET", key.as_bytes(), &value, b"PX", b"1000"]).unwrap();
         assert_eq!(reply, Reply::Simple("OK".to_owned()));
     }

@@ -46,7 +46,8 @@ fn a_loaded_script_runs_on_every_node_until_it_is_flushed(cluster: &Cluster) {
 fn notifications_reach_every_node_with_the_numbers_of_the_subscriber_s_port() {
     let temp = TempDir::new();
     let cluster = start(&temp, 3, "--keyspace shared --set listen.notify_keyspace_events=K$");
-    let (mut on_redis, mut on_first) = (connect(&cluster, 3, 0), cluster.connect(3));
+    let mut on_redis = connect(&cluster, 3, 0);
+    let mut on_first = cluster.connect(3);
     [&mut on_redis, &mut on_first]
         .into_iter()
         .for_each(|client| check(client, "PSUBSCRIBE __key*", "Array"));

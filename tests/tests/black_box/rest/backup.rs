@@ -15,8 +15,10 @@ use crate::standalone::Standalone;
 #[test]
 #[ignore = "ci"]
 fn a_downloaded_backup_restores_keyspaces_keys_and_siblings() {
-    let (source, target) = (Standalone::start(&[]), Standalone::start(&[]));
-    let (api, restored) = (Api(source.http_port), Api(target.http_port));
+    let source = Standalone::start(&[]);
+    let target = Standalone::start(&[]);
+    let api = Api(source.http_port);
+    let restored = Api(target.http_port);
     let keys = numbered("k", 300);
     for mode in ["paxos", "multi-master", "local"] {
         api.create(mode);
@@ -34,7 +36,8 @@ fn a_downloaded_backup_restores_keyspaces_keys_and_siblings() {
     source.connect().ask_all(hash.into_iter().map(str::to_owned));
 
     check_key_count(api, &source.temp, 3 * keys.len());
-    let (file, address) = (source.path("backup"), format!("127.0.0.1:{}", target.resp_port));
+    let file = source.path("backup");
+    let address = format!("127.0.0.1:{}", target.resp_port);
     exits_with(0, run(&["snapshot", "restore", file.to_str().unwrap(), "--address", &address]));
     for keyspace in ["default", "paxos", "multi-master"] {
         assert_eq!(sorted(keys_of(&restored.pages(keyspace, ""))), keys);
@@ -53,7 +56,8 @@ fn a_downloaded_backup_restores_keyspaces_keys_and_siblings() {
 #[ignore = "ci"]
 fn an_interrupted_backup_releases_its_snapshot_and_never_looks_complete() {
     let node = Standalone::start(&[]);
-    let (api, mut resp) = (Api(node.http_port), node.connect());
+    let api = Api(node.http_port);
+    let mut resp = node.connect();
     api.post("/v1/keyspaces", &json!({"name": "a", "replication": "paxos", "shards": 1}))
         .expect(201);
     // More than the sockets hold, all in one shard.

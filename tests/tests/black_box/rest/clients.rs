@@ -32,7 +32,8 @@ fn the_published_openapi_document_is_the_one_that_the_node_serves() {
 fn curl_stores_exactly_the_bytes_that_it_sends() {
     let Some(curl) = program("curl") else { return };
     let node = Standalone::start(&[]);
-    let (api, path) = (Api(node.http_port), key_path("default", "a/b%20c"));
+    let api = Api(node.http_port);
+    let path = key_path("default", "a/b%20c");
     api.put(&path, "");
     let url = format!("http://127.0.0.1:{}{path}", node.http_port);
     let run = |arguments: &[&str]| {
@@ -40,7 +41,8 @@ fn curl_stores_exactly_the_bytes_that_it_sends() {
         command.current_dir(&node.temp.path).args(["-qsS", "--noproxy", "*", "--fail-with-body"]);
         output_of(command.args(arguments).arg(&url))
     };
-    let (document, large) = ("{\"value\": \"x\"}\n", incompressible(1, MIB));
+    let document = "{\"value\": \"x\"}\n";
+    let large = incompressible(1, MIB);
     fs::write(node.path("file.json"), document).unwrap();
     fs::write(node.path("large"), &large).unwrap();
     for version in ["--http1.1", "--http2-prior-knowledge"] {

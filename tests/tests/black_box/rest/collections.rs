@@ -37,7 +37,8 @@ fn add(resp: &mut Resp, kind: &str, values: &[String]) {
 
 /// Returns the values in each page of a collection.
 fn pages(api: Api, key: &str, limit: usize) -> Vec<Vec<String>> {
-    let (mut pages, mut token) = (Vec::new(), String::new());
+    let mut pages = Vec::new();
+    let mut token = String::new();
     loop {
         let page = api.get_json(&format!("{ELEMENTS}/{key}?limit={limit}&page_token={token}"));
         let value = |it: &Value| it["value"].as_str().unwrap().to_owned();

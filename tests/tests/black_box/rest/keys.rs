@@ -14,7 +14,8 @@ const KEY: &str = "/v1/keyspaces/default/keys/k";
 #[ignore = "ci"]
 fn a_key_and_a_value_can_be_any_bytes_and_resp_sees_the_same() {
     let node = Standalone::start(&[]);
-    let (api, mut resp) = (Api(node.http_port), node.connect());
+    let api = Api(node.http_port);
+    let mut resp = node.connect();
     let all: Vec<u8> = (0..=255).collect();
     let encoded: String = all.iter().map(|byte| format!("%{byte:02x}")).collect();
     let cases: [(&str, &[u8]); 8] = [
@@ -79,7 +80,8 @@ fn json_is_used_only_on_request() {
 fn a_stored_page_is_not_active_content() {
     let node = Standalone::start(&[]);
     let api = Api(node.http_port);
-    let (path, page) = (key_path("default", "index.html"), b"<script>alert(1)</script>");
+    let path = key_path("default", "index.html");
+    let page = b"<script>alert(1)</script>";
     api.send("PUT", &path, &[("content-type", "text/html")], page).expect(204);
     for method in ["GET", "HEAD"] {
         let response = api.send(method, &path, &[("accept", "text/html")], b"").expect(200);
@@ -133,7 +135,8 @@ fn conditional_headers_follow_http() {
 #[ignore = "ci"]
 fn a_ttl_is_shared_with_resp_and_ends_the_key() {
     let node = Standalone::start(&[]);
-    let (api, mut resp) = (Api(node.http_port), node.connect());
+    let api = Api(node.http_port);
+    let mut resp = node.connect();
     api.put(&format!("{KEY}?ttl_ms=600000"), "v");
     let Reply::Integer(at_ms) = resp.ask("PEXPIRETIME k") else { panic!("no expiry time") };
     let header: i64 = api.get(KEY).header("evenkeel-expires-at-ms").unwrap().parse().unwrap();

@@ -212,7 +212,8 @@ fn uploads_that_fill_the_memory_limit_do_not_wait_for_each_other() {
 #[ignore = "ci"]
 fn stalled_clients_do_not_hold_the_memory_that_others_need() {
     let node = Standalone::start(&[SMALL_MEMORY]);
-    let (api, mut resp) = (Api(node.http_port), node.connect());
+    let api = Api(node.http_port);
+    let mut resp = node.connect();
     let value = vec![b'v'; MIB];
     let uploads: Vec<TcpStream> = (0..20).map(|_| start_upload(&node, &value[1..])).collect();
     assert_eq!(resp.call(&[b"SET", b"k", &value]).unwrap(), Reply::Simple("OK".to_owned()));

@@ -17,7 +17,8 @@ fn pages_list_each_key_once_in_every_mode() {
     api.create("local");
     api.create("multi-master");
     // The hash tag puts many keys into one hash slot.
-    let (spread, tagged) = (numbered("a*", 150), numbered("{b}", 150));
+    let spread = numbered("a*", 150);
+    let tagged = numbered("{b}", 150);
     let all = [spread.clone(), tagged.clone()].concat();
     for keyspace in ["default", "cache", "shared", "local", "multi-master"] {
         assert_eq!(keys_of(&api.pages(keyspace, "")), [""; 0]);
@@ -38,7 +39,8 @@ fn an_ordered_index_lists_keys_in_byte_order() {
     let node = Standalone::start(&ORDERED);
     let api = Api(node.http_port);
     // These keys exceed what the node returns at once.
-    let (short, long) = (numbered("a b/", 120), numbered(&"z".repeat(4000), 400));
+    let short = numbered("a b/", 120);
+    let long = numbered(&"z".repeat(4000), 400);
     for keyspace in ["default", "cache"] {
         api.fill(keyspace, &[long.clone(), short.clone()].concat(), "v");
         let tag = api.put(&key_path(keyspace, "%FF%FF"), "last").replace('"', "");
@@ -57,7 +59,8 @@ fn a_page_ends_early_when_its_values_are_large() {
     for settings in [&[][..], &ORDERED] {
         let node = Standalone::start(settings);
         let api = Api(node.http_port);
-        let (keys, value) = (numbered("k", 18), "v".repeat(MIB));
+        let keys = numbered("k", 18);
+        let value = "v".repeat(MIB);
         for key in &keys {
             api.put(&key_path("cache", key), &value);
         }
@@ -75,7 +78,8 @@ fn a_key_that_stays_is_listed_while_others_come_and_go() {
     for keyspace in ["default", "cache"] {
         let keys = [numbered("k", 150), numbered("k{tag}", 150)].concat();
         api.fill(keyspace, &keys, "v");
-        let (mut listed, mut token) = (BTreeSet::new(), String::new());
+        let mut listed = BTreeSet::new();
+        let mut token = String::new();
         for round in 0.. {
             let path =
                 format!("/v1/keyspaces/{keyspace}/keys?prefix=k&limit=20&page_token={token}");

@@ -16,7 +16,8 @@ use crate::standalone::Standalone;
 #[ignore = "ci"]
 fn every_mode_with_versions_supports_compare_and_set() {
     let node = Standalone::start(&[]);
-    let (api, mut resp) = (Api(node.http_port), node.connect());
+    let api = Api(node.http_port);
+    let mut resp = node.connect();
     for mode in ["paxos", "primary-replica", "local"] {
         api.create(mode);
     }
@@ -67,7 +68,8 @@ fn a_key_in_the_disk_tier_supports_compare_and_set() {
         "keyspaces.cache.disk_max=64MiB",
         "keyspaces.cache.disk_write_rate_max=0",
     ]);
-    let (api, mut resp) = (Api(node.http_port), node.connect());
+    let api = Api(node.http_port);
+    let mut resp = node.connect();
     wait_until("the disk is ready", || info(&mut resp, "cache_disk_bytes") != 0);
     let keys = numbered("k", 4000);
     for keys in keys.chunks(100) {
@@ -89,7 +91,8 @@ fn a_key_in_the_disk_tier_supports_compare_and_set() {
 #[ignore = "ci"]
 fn concurrent_writes_to_a_multi_master_key_become_siblings() {
     let node = Standalone::start(&[]);
-    let (api, mut resp) = (Api(node.http_port), node.connect());
+    let api = Api(node.http_port);
+    let mut resp = node.connect();
     api.create("multi-master");
     let path = key_path("multi-master", "cart");
     let with_context = |context: &Value| format!("{path}?context={}", context.as_str().unwrap());
@@ -164,7 +167,8 @@ fn any_node_of_a_redirecting_cluster_serves_any_key() {
 
 /// Pauses two of three nodes, and checks the outcome of a write and of a read that time out.
 fn check_timeouts(cluster: &Cluster) {
-    let (port, path) = (cluster.http_port_of(1), key_path("multi-master", "k?timeout_ms=300"));
+    let port = cluster.http_port_of(1);
+    let path = key_path("multi-master", "k?timeout_ms=300");
     let others = [2, 3].map(|node| cluster.node_process_id(node).unwrap());
     let signal_others = |name| others.iter().for_each(|id| signal(*id, name));
     wait_until("the requests time out before the pause is detected", || {
@@ -183,7 +187,8 @@ fn check_timeouts(cluster: &Cluster) {
 /// Checks the versions of a key that does not exist, and deletes it again. The nodes take turns.
 fn check_versions(nodes: &[Api], keyspace: &str, key: &str) {
     let mut nodes = nodes.iter().copied().cycle();
-    let (mut api, path) = (|| nodes.next().unwrap(), key_path(keyspace, key));
+    let mut api = || nodes.next().unwrap();
+    let path = key_path(keyspace, key);
     let failed = |api: Api, method, tag: &str| {
         api.send(method, &path, &[("if-match", tag)], b"stale").problem(412, "condition_failed");
     };
@@ -225,7 +230,8 @@ fn check_counter(nodes: &[Api], keyspace: &str) {
     nodes[0].put(&path, "0");
     // Returns the number of attempts whose outcome is unknown.
     let increment = |api: &Api| {
-        let (mut applied, mut unknown) = (0, 0);
+        let mut applied = 0;
+        let mut unknown = 0;
         while applied < INCREMENT_COUNT {
             let found = api.get(&path).expect(200);
             let next = (found.text().parse::<usize>().unwrap() + 1).to_string();

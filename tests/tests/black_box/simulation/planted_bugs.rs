@@ -89,7 +89,8 @@ fn record(row: &Row) {
 
 #[test]
 fn every_bug_has_one_row() {
-    let (list, rows) = (sim(&["bugs"]).1, rows());
+    let list = sim(&["bugs"]).1;
+    let rows = rows();
     let bugs = BTreeSet::from_iter(list.lines().filter_map(|line| Some(line.split_once(' ')?.0)));
     let listed = BTreeSet::from_iter(rows.iter().map(|row| row.bug.as_str()));
     let different = Vec::from_iter(bugs.symmetric_difference(&listed));

@@ -73,8 +73,8 @@ fn a_failure_in_a_keyspace_is_shown_with_the_operations_and_replicas_of_its_key(
         "multi-master",
     );
     let number = report.split("key ").nth(1).unwrap().split(' ').next().unwrap();
-    let (operations, replicas) =
-        (section(&report, "client operations"), section(&report, "replicas"));
+    let operations = section(&report, "client operations");
+    let replicas = section(&report, "replicas");
     let key = format!("key:{number} ");
     assert!(!marked(&operations).is_empty(), "{report}");
     assert!(marked(&operations).iter().all(|line| line.contains(&key)), "{report}");

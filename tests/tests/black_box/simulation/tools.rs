@@ -33,7 +33,8 @@ fn failing_seed() -> String {
 #[test]
 #[ignore = "ci"]
 fn a_repro_file_replays_event_by_event() {
-    let (path, seed) = (scratch("capsule.json"), failing_seed());
+    let path = scratch("capsule.json");
+    let seed = failing_seed();
     let path = path.to_str().unwrap();
     let (is_ok, first) = sim(&["run", &seed, "--planted", BUG, "--capsule", path, "--for-replay"]);
     assert!(!is_ok, "{first}");
@@ -62,7 +63,8 @@ fn a_complete_decision_log_reproduces_the_run() {
     ]);
     check_all(&cases, |&(scenario, request)| {
         let path = scratch(&format!("log-{scenario}.json"));
-        let (path, seed) = (path.to_str().unwrap(), if scenario == "swarm" { "3" } else { "1" });
+        let path = path.to_str().unwrap();
+        let seed = if scenario == "swarm" { "3" } else { "1" };
         let case = ["run", seed, "--scenario", scenario, "--planted", "canary"];
         let (_, first) = sim(&[&case[..], &["--requests", "--capsule", path]].concat());
         assert!(
@@ -106,7 +108,8 @@ fn a_closed_stdout_causes_no_panic() {
 #[test]
 #[ignore = "ci"]
 fn a_failure_shrinks() {
-    let (path, seed) = (scratch("shrunk.json"), failing_seed());
+    let path = scratch("shrunk.json");
+    let seed = failing_seed();
     let path = path.to_str().unwrap();
     let (_, first) = sim(&["run", &seed, "--planted", BUG]);
     let (is_ok, text) = shrink(&[&seed, "--planted", BUG, "--out", path, "--jobs", "2"]);
@@ -150,8 +153,10 @@ fn auxiliary_workload_requests_shrink_too() {
 #[test]
 #[ignore = "ci"]
 fn shrunk_requests_of_a_named_workload_are_printed_as_commands() {
-    let (path, bug) = (scratch("bank.json"), "node/read-key-not-locked");
-    let (path, Row { scenario, seed, .. }) = (path.to_str().unwrap(), Row::finding(bug));
+    let path = scratch("bank.json");
+    let bug = "node/read-key-not-locked";
+    let path = path.to_str().unwrap();
+    let Row { scenario, seed, .. } = Row::finding(bug);
     let (is_ok, text) = shrink(&[&seed, "--scenario", &scenario, "--planted", bug, "--out", path]);
     assert!(is_ok && text.contains("; INCRBY named:account"), "{text}");
     let (_, again) = sim(&["replay", path]);

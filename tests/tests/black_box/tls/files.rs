@@ -150,9 +150,11 @@ fn an_expired_certificate_is_an_error_and_an_expiring_one_a_warning() {
     assert_contains(&warnings, "renew `tls.cert_file`: the certificate expires at");
     // Any certificate of the chain counts.
     fs::write(ca.file("chain.pem"), ca.read("n1.pem") + &ca.read("old.pem")).unwrap();
-    let (port, chain, key) =
-        (crate::cluster::free_ports(1), ca.file("chain.pem"), ca.file("n1.key"));
-    let (data, address) = (TempDir::new(), format!("127.0.0.1:{port}"));
+    let port = crate::cluster::free_ports(1);
+    let chain = ca.file("chain.pem");
+    let key = ca.file("n1.key");
+    let data = TempDir::new();
+    let address = format!("127.0.0.1:{port}");
     let _node = crate::serve::serve(
         &data,
         port,

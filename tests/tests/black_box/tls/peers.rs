@@ -183,7 +183,8 @@ impl Drop for StopOnDrop<'_> {
 fn a_cluster_moves_from_plain_text_to_tls_under_writes() {
     let nodes = Nodes::new();
     let mut processes = nodes.start_all(|_| String::new());
-    let (stop, counts) = (AtomicBool::new(false), [0; 3].map(AtomicUsize::new));
+    let stop = AtomicBool::new(false);
+    let counts = [0; 3].map(AtomicUsize::new);
     let write = |node: usize| {
         while !stop.load(Relaxed) {
             if nodes.set(node, &format!("{node}:{}", counts[node].load(Relaxed))) {
@@ -294,7 +295,8 @@ fn a_certificate_is_valid_only_for_its_own_node() {
 fn a_node_loses_its_connections_when_its_ca_is_removed() {
     let nodes = Nodes::new();
     let old = Authority::new(nodes.temp.path.join("old"), &["n3"]);
-    let (current, both) = (nodes.ca.read("ca.pem"), old.read("ca.pem") + &nodes.ca.read("ca.pem"));
+    let current = nodes.ca.read("ca.pem");
+    let both = old.read("ca.pem") + &nodes.ca.read("ca.pem");
     for ca in [&old, &nodes.ca] {
         fs::write(ca.file("ca.pem"), &both).unwrap();
     }
@@ -312,7 +314,8 @@ fn a_node_loses_its_connections_when_its_ca_is_removed() {
 fn new_settings_close_the_connections_that_they_exclude() {
     let nodes = Nodes::new();
     let processes = nodes.start_all(|node| nodes.tls(node, &nodes.ca, "prefer"));
-    let (prefer, query) = (nodes.tls(0, &nodes.ca, "prefer"), join_query("n3"));
+    let prefer = nodes.tls(0, &nodes.ca, "prefer");
+    let query = join_query("n3");
     let opening = [hello("n3"), query.clone()].concat();
     for (sections, cause) in [
         (nodes.tls(0, &nodes.ca, "require"), "it does not use TLS"),

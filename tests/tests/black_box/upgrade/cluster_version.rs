@@ -95,7 +95,8 @@ fn with_channel_permissions(list: &Reply) -> Reply {
 #[ignore = "run by .ci/upgrades"]
 fn manual_a_rolling_upgrade_keeps_the_keyspaces_of_each_mode_and_the_accounts() {
     let Some(old) = old_binary(2) else { return };
-    let (temp, new) = (TempDir::new(), evenkeel());
+    let temp = TempDir::new();
+    let new = evenkeel();
     let cluster = start(&old, &temp.path.join("cluster"), 3);
     for mode in DURABLE_MODES.into_iter().chain(MEMORY_MODES) {
         exits_with(0, cli(&cluster, &format!("keyspace create {mode} --replication {mode}")));
@@ -109,7 +110,8 @@ fn manual_a_rolling_upgrade_keeps_the_keyspaces_of_each_mode_and_the_accounts() 
         ["ROLE", "USER", "KEY"]
             .map(|it| cluster.connect(node).ask(&format!("EVENKEEL AUTH {it} LIST")))
     };
-    let (accounts_before, backup) = (accounts(1), temp.path.join("backup"));
+    let accounts_before = accounts(1);
+    let backup = temp.path.join("backup");
     assert!(accounts_before.iter().all(|it| matches!(it, Reply::Bulk(_))), "{accounts_before:?}");
     expect_exit(0, snapshot(&old, &["create", "--to"], &backup, &cluster));
     let load = Load::start(&[1, 2, 3].map(|node| cluster.port_of(node)));

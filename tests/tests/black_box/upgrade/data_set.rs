@@ -89,7 +89,8 @@ fn repeat(pattern: &str, count: usize) -> String {
 }
 
 fn strings() -> Vec<Case> {
-    let (expiry, long) = (EXPIRY_MS.to_string(), "compressible".repeat(500));
+    let expiry = EXPIRY_MS.to_string();
+    let long = "compressible".repeat(500);
     vec![
         case(
             &(repeat("SET @# %;", 20) + " "),

@@ -44,7 +44,8 @@ fn manual_a_rolling_upgrade_can_skip_the_latest_release() {
 fn upgrade_under_load(version: usize) {
     let temp = TempDir::new();
     let Some(cluster) = start(&temp, version, 3, "6") else { return };
-    let (old, new) = (&old_binary(version).unwrap(), evenkeel());
+    let old = &old_binary(version).unwrap();
+    let new = evenkeel();
     data_set::create_keyspaces(&mut cluster.connect(1), version);
     data_set::write(&mut cluster.connect(1), version, "0");
     let load = Load::start_light(&[1, 2, 3].map(|node| cluster.port_of(node)));

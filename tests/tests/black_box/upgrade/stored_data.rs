@@ -140,7 +140,8 @@ fn the_data_of_the_latest_release_goes_from_one_member_to_four_and_back() {
 fn manual_a_release_without_an_archive_gets_one() {
     for version in (1..=RELEASES.len()).filter(|version| !Path::new(&archive(*version)).exists()) {
         let binary = old_binary(version).unwrap();
-        let (temp, port) = (TempDir::new(), free_ports(2));
+        let temp = TempDir::new();
+        let port = free_ports(2);
         let start = || {
             let mut settings = format!(
                 "node.dir=data cluster.shards=4 listen.resp=127.0.0.1:{port} listen.peer=127.0.0.1:{}",

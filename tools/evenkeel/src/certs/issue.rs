@@ -136,7 +136,8 @@ fn load_authority(dir: &Path) -> Result<(Issuer<'static, KeyPair>, i64), Failure
             unusable(path, &error).hint(hint)
         })
     };
-    let (certificate, key) = (read(&files.certificate)?, read(&files.key)?);
+    let certificate = read(&files.certificate)?;
+    let key = read(&files.key)?;
     let identity = Identity::from_pem(certificate.as_bytes(), key.as_bytes());
     let identity = identity.map_err(|error| match error {
         TlsError::Certificate(_) => unusable(&files.certificate, &error),

@@ -349,7 +349,8 @@ mod tests {
                 ..node(&Reply::Array(Vec::new()))
             }]
         };
-        let (pending, member) = (list(None), list(Some("7")));
+        let pending = list(None);
+        let member = list(Some("7"));
         assert!(is_connecting(&[], &member, "a"));
         assert!(is_connecting(&pending, &member, "a"));
         assert!(!is_connecting(&member, &member, "a"));

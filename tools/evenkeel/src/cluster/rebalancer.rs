@@ -110,7 +110,8 @@ pub(crate) async fn fetch(connection: &mut Connection) -> Result<Option<Rebalanc
 
 #[expect(clippy::disallowed_methods, reason = "a CLI timeout uses real time")]
 async fn wait(connection: &mut Connection, timeout_s: u64) -> Result<Rebalancer, Failure> {
-    let (deadline, mut shown) = (Instant::now() + Duration::from_secs(timeout_s), None);
+    let deadline = Instant::now() + Duration::from_secs(timeout_s);
+    let mut shown = None;
     loop {
         let status = call(connection, "STATUS").await?;
         let line = format!("the rebalancer is {}", status.summary());
@@ -177,8 +178,8 @@ impl Rebalancer {
     }
 
     fn format_text(&self) -> String {
-        let (mut text, delay) =
-            (self.describe(), Duration::from_millis(self.delay_ms.unsigned_abs()));
+        let mut text = self.describe();
+        let delay = Duration::from_millis(self.delay_ms.unsigned_abs());
         let values = [humantime::format_duration(delay).to_string(), self.moves_max.to_string()];
         write_table(&mut text, &[["delay", "moves at one time"].map(str::to_owned), values]);
         text

@@ -78,7 +78,8 @@ pub(super) fn check(config: &Config) -> Result<(), ConfigError> {
         format!("`auth.jwt.leeway_ms` is {leeway_ms}, must be 0 to {LEEWAY_MS_MAX}")
     })?;
     ensure(REFRESH_MS.contains(jwks_refresh_ms), || {
-        let (min, max) = (REFRESH_MS.start(), REFRESH_MS.end());
+        let min = REFRESH_MS.start();
+        let max = REFRESH_MS.end();
         format!("`auth.jwt.jwks_refresh_ms` is {jwks_refresh_ms}, must be {min} to {max}")
     })?;
     for (name, file) in [("ca", &jwt.jwks_ca_file), ("token", &jwt.jwks_token_file)] {

@@ -72,8 +72,8 @@ impl Declared {
                     format!("`keyspaces.{name}.{key}` does not apply to a {mode} keyspace")
                 })?;
             }
-            let (options, partitioner) =
-                (settings.options(), settings.partitioner.unwrap_or_default());
+            let options = settings.options();
+            let partitioner = settings.partitioner.unwrap_or_default();
             let checked = options
                 .check_partitioner(mode, partitioner)
                 .and(options.check_order(mode, partitioner));

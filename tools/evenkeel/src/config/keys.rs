@@ -203,7 +203,8 @@ pub(crate) fn set(target: &mut Value, setting: &Override) -> Result<(), ConfigEr
 /// Flattens nested mappings into dotted keys. Anything else, including a list, is a value.
 fn flatten(origin: &str, prefix: &str, value: &Value, settings: &mut Vec<Override>) {
     let Value::Mapping(mapping) = value else {
-        let (origin, key) = (origin.to_owned(), prefix.to_owned());
+        let origin = origin.to_owned();
+        let key = prefix.to_owned();
         return settings.push(Override { origin, key, value: value.clone() });
     };
     if mapping.is_empty() && prefix.starts_with("keyspaces.") && !is_section(prefix) {

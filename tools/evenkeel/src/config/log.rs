@@ -113,7 +113,8 @@ impl Log {
         check_level(&self.level)?;
         self.file.check("file")?;
         self.audit_file.check("audit_file")?;
-        let (syslog, otlp) = (self.syslog.address()?, self.otlp.url()?);
+        let syslog = self.syslog.address()?;
+        let otlp = self.otlp.url()?;
         let has_sink =
             self.stderr || self.file.path.is_some() || syslog.is_some() || otlp.is_some();
         ensure(has_sink, || {

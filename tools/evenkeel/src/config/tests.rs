@@ -37,7 +37,8 @@ fn the_default_file_matches_the_built_in_defaults() {
     assert_eq!(printed, load("", &[]).unwrap());
     assert_eq!(printed, Config::load(None, &[]).unwrap());
     assert_eq!(printed.cluster.shards, SHARD_COUNT_DEFAULT);
-    let (limits, highest) = (&printed.limits, Limits::default());
+    let limits = &printed.limits;
+    let highest = Limits::default();
     assert_eq!(limits.connection_count_max, highest.connection_count_max);
     assert_eq!(limits.argument_count_max, highest.argument_count_max);
     assert_eq!(limits.bulk_max.as_usize(), highest.bulk_size_max);

@@ -105,8 +105,9 @@ impl ClientArguments {
         if let Some(security) = self.security.get() {
             return Ok(security.clone());
         }
-        let (ca, chain, key) =
-            (self.ca_file.as_deref(), self.cert_file.as_deref(), self.key_file.as_deref());
+        let ca = self.ca_file.as_deref();
+        let chain = self.cert_file.as_deref();
+        let key = self.key_file.as_deref();
         if key.is_some() && chain.is_none() {
             return Err(Failure::new(Exit::Usage, "--key-file needs --cert-file").hint(
                 "It is the key of a client certificate. Pass an API key with --token-file, and the \

@@ -102,7 +102,8 @@ fn about_shards(shards: &[ShardReport]) -> Vec<String> {
     }
     for (shard, report) in shards.iter().enumerate().filter(|(_, it)| it.unreadable_count != 0) {
         let keys = report.unreadable_keys.iter().map(|key| format!("`{}`", key.escape_ascii()));
-        let (count, keys) = (report.unreadable_count, join(keys));
+        let count = report.unreadable_count;
+        let keys = join(keys);
         let more = if report.unreadable_keys.len() < count as usize { ", ..." } else { "" };
         warnings.push(format!(
             "shard {shard}: {count} key(s) are missing because their values are corrupt: {keys}{more}"

@@ -38,8 +38,8 @@ mod tests {
 
     #[test]
     fn only_a_new_value_or_an_early_end_is_a_write() {
-        let (mut activity, copy) =
-            (Activity::default(), |digest, expires_at_s| Some(KeyCopy { digest, expires_at_s }));
+        let mut activity = Activity::default();
+        let copy = |digest, expires_at_s| Some(KeyCopy { digest, expires_at_s });
         for (database, copy, is_write) in [
             (0, None, false),
             (0, copy(1, None), true),

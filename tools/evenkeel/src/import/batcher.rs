@@ -75,7 +75,8 @@ impl Visitor for Batcher {
 
 impl Batcher {
     pub(super) fn new(targets: Targets, if_absent: bool, sender: SyncSender<Work>) -> Batcher {
-        let (batch, sender) = (Batch::default(), Some(sender));
+        let batch = Batch::default();
+        let sender = Some(sender);
         Batcher {
             targets,
             if_absent,

@@ -37,8 +37,9 @@ impl RdbFile {
                 .because(&error)
                 .hint("A server needs a URL, such as redis://HOST:PORT.")
         })?;
-        let (rdb, mut sizes, mut progress) =
-            (RdbFile { file: spool::rewindable(file)?, name }, Sizes::new(), Progress::new());
+        let rdb = RdbFile { file: spool::rewindable(file)?, name };
+        let mut sizes = Sizes::new();
+        let mut progress = Progress::new();
         let size = rdb.file.metadata().map_or(0, |it| it.len());
         let read = rdb.read(&mut |event| {
             if let Event::Begin(key, _) = event {

@@ -80,14 +80,16 @@ impl Follower {
 
     fn follow(&mut self, batcher: &mut Batcher) -> Result<Vec<String>, Failure> {
         self.check_servers()?;
-        let (dialer, targets) = (&self.servers.dialer, &self.targets);
+        let dialer = &self.servers.dialer;
+        let targets = &self.targets;
         let open = |address| Primary::open(dialer, address, &self.known[address], targets);
         let mut all: Vec<Primary<'_>> =
             self.servers.primaries().into_iter().map(open).collect::<Result<_, _>>()?;
         batcher.start_over();
         all.iter_mut().try_for_each(|it| it.copy_all(targets, batcher))?;
         self.restart_count = 0;
-        let (mut written_us, mut is_quiet) = (monotonic_us(), false);
+        let mut written_us = monotonic_us();
+        let mut is_quiet = false;
         while batcher.tell(backlog(&all)) {
             if self.must_finish.load(Ordering::Relaxed) {
                 if self.servers.info.is_of_evenkeel() {
@@ -100,7 +102,8 @@ impl Follower {
                 ));
                 break;
             }
-            let (start_us, was_quiet) = (monotonic_us(), is_quiet);
+            let start_us = monotonic_us();
+            let was_quiet = is_quiet;
             is_quiet = written_us + LAST_PASS_US <= start_us;
             for primary in &mut all {
                 if primary.copy_changes(
@@ -135,7 +138,8 @@ impl Follower {
     /// Fails if starting over could delete the only remaining copy of the data.
     fn check_servers(&mut self) -> Result<(), Failure> {
         for address in self.servers.primaries() {
-            let (link, now_us) = (&mut self.servers.dialer.open(address)?, monotonic_us());
+            let link = &mut self.servers.dialer.open(address)?;
+            let now_us = monotonic_us();
             let info = Info::read_all(link)?;
             // It may be the target, whose keys are about to be deleted.
             if info.is_of_evenkeel() && !self.servers.info.is_of_evenkeel() {
@@ -159,7 +163,8 @@ impl Follower {
 
 /// Returns a flag that SIGUSR1 sets. That takes a thread, because the others block.
 fn watch_for_signal() -> Arc<AtomicBool> {
-    let (flag, (sender, receiver)) = (Arc::new(AtomicBool::new(false)), mpsc::channel::<()>());
+    let flag = Arc::new(AtomicBool::new(false));
+    let (sender, receiver) = mpsc::channel::<()>();
     let shared = Arc::clone(&flag);
     std::thread::spawn(move || {
         block_on(async move {

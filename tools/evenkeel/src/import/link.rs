@@ -194,8 +194,8 @@ impl Link {
     }
 
     fn finish_reply(&mut self, mut bytes: Vec<u8>) -> Result<Reply, Failure> {
-        let (mut scanner, limits) =
-            (Scanner::default(), Limits { bulk_size_max: REPLY_SIZE_MAX, ..Limits::default() });
+        let mut scanner = Scanner::default();
+        let limits = Limits { bulk_size_max: REPLY_SIZE_MAX, ..Limits::default() };
         while scanner.scan(&bytes, &limits).map_err(|error| self.broken(&error))?.is_none() {
             self.read_line(&mut bytes)?;
         }

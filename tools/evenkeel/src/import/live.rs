@@ -74,7 +74,8 @@ impl Servers {
         arguments: &ImportArguments,
     ) -> Result<(Servers, Sizes), Failure> {
         let dialer = Dialer::new(url, arguments)?;
-        let (mut known, mut sizes) = (BTreeSet::new(), Sizes::new());
+        let mut known = BTreeSet::new();
+        let mut sizes = Sizes::new();
         let layout = read_layout(&dialer, &dialer.url.address, &mut known)?;
         let info = Info::read(&mut dialer.open(&dialer.url.address)?)?;
         let servers = Servers { dialer, info, layout, known };
@@ -92,7 +93,8 @@ impl Servers {
         databases: &[u64],
         visitor: &mut impl Visitor,
     ) -> Result<Vec<String>, Failure> {
-        let (dialer, mut warnings) = (&self.dialer, Vec::new());
+        let dialer = &self.dialer;
+        let mut warnings = Vec::new();
         for address in self.primaries() {
             let info = &Info::read(&mut dialer.open(address)?)?;
             // In redirect mode, Evenkeel lists its initial keyspace as database 0.
@@ -303,7 +305,9 @@ impl<'a> Database<'a> {
         let link = self.link()?;
         link.send(keys.iter().map(|key| [&b"MEMORY"[..], b"USAGE", key]))?;
         let sizes: Vec<Reply> = keys.iter().map(|_| link.receive()).collect::<Result<_, _>>()?;
-        let (mut requested, mut total, mut copies) = (Vec::new(), 0, Vec::new());
+        let mut requested = Vec::new();
+        let mut total = 0;
+        let mut copies = Vec::new();
         for (key, size) in keys.iter().zip(sizes) {
             let size = match size {
                 Reply::Integer(size) => size,
@@ -327,7 +331,8 @@ impl<'a> Database<'a> {
     fn read_keys(&mut self, keys: &[Bytes], visitor: &mut impl Visitor) -> Result<Copies, Failure> {
         let major =
             self.info.get("redis_version").split('.').next().and_then(|it| it.parse::<u32>().ok());
-        let (database, link) = (self.number, self.link()?);
+        let database = self.number;
+        let link = self.link()?;
         // Before Redis 7, only the remaining time of a key can be read.
         let (expiry_command, start_ms) =
             if Some(7) <= major { ("PEXPIRETIME", 0) } else { ("PTTL", clock::wall_ms()) };
@@ -342,10 +347,8 @@ impl<'a> Database<'a> {
                 Reply::Error(text) => return Err(link.refusal(&text)),
                 _ => return Err(link.unexpected(expiry_command)),
             };
-            let (key, mut hasher) = (
-                |expires_at_ms| Key::new(database, name.to_vec(), expires_at_ms),
-                DefaultHasher::new(),
-            );
+            let key = |expires_at_ms| Key::new(database, name.to_vec(), expires_at_ms);
+            let mut hasher = DefaultHasher::new();
             let read = |payload: &mut dyn Read| {
                 read_dump(Hashing(payload, &mut hasher), key(expires_at_ms), visitor)
             };

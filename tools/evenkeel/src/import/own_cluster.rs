@@ -18,7 +18,8 @@ pub(super) async fn refuse(
     targets: &Targets,
     arguments: &ImportArguments,
 ) -> Result<(), Failure> {
-    let (dialer, info) = (&servers.dialer, &servers.info);
+    let dialer = &servers.dialer;
+    let info = &servers.info;
     if !info.is_of_evenkeel() || !is_member(info, arguments).await? {
         return Ok(());
     }

@@ -115,7 +115,8 @@ impl<'a> Primary<'a> {
     ) -> Result<Self, Failure> {
         let changes = Changes::subscribe(dialer.open(address)?)?;
         let mut database = Database::open(dialer, address, &server.first, 0)?;
-        let (link, now_us) = (database.link()?, monotonic_us());
+        let link = database.link()?;
+        let now_us = monotonic_us();
         let latest = Info::read_all(link)?;
         if latest.get("run_id") != server.first.get("run_id") {
             return Err(Failure::new(
@@ -164,7 +165,8 @@ impl<'a> Primary<'a> {
         batcher: &mut Batcher,
     ) -> Result<bool, Failure> {
         let mut keys = self.take_reports()?;
-        let (difference, now_us) = (self.read_info(targets)?, monotonic_us());
+        let difference = self.read_info(targets)?;
+        let now_us = monotonic_us();
         self.postponed.retain(|key, _| !keys.contains(key));
         if let Some(key) = keys.take(SERVICE_KEY) {
             self.is_shared = true;
@@ -255,8 +257,8 @@ impl<'a> Primary<'a> {
     }
 
     fn read_info(&mut self, targets: &Targets) -> Result<Difference, Failure> {
-        let (link, now_us) =
-            (self.databases.get_mut(&0).expect("database 0 is open").link()?, monotonic_us());
+        let link = self.databases.get_mut(&0).expect("database 0 is open").link()?;
+        let now_us = monotonic_us();
         let latest = Info::read_all(link)?;
         let (before, _) = self.server.latest.replace((latest.clone(), now_us));
         let differs = |name: &str| before.get(name) != latest.get(name);

@@ -50,7 +50,8 @@ fn a_data_directory_is_summarized() {
 #[test]
 fn the_identity_is_read_from_the_intact_superblock_copy() {
     let dir = data_dir("identity");
-    let (cluster, name) = (7, "node-3");
+    let cluster = 7;
+    let name = "node-3";
     let found = || identity(&dir).map(|found| found.map(|found| (found.cluster, found.name)));
     assert_eq!(found().unwrap(), Some((cluster, name.to_owned())));
 

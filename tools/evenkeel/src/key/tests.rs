@@ -28,7 +28,9 @@ impl TempDir {
     fn create(&self, options: Options) -> PathBuf {
         let dir = self.file("data");
         let identity = Identity { cluster: 7, node: 3, name: "node-3".to_owned() };
-        let (kind, stamp, payload) = (RecordKind::Entry, [1, 1], &b"secret"[..]);
+        let kind = RecordKind::Entry;
+        let stamp = [1, 1];
+        let payload = &b"secret"[..];
         let record = Record { kind, stream: 1, position: 1, stamp, commit: 0, payload };
         block_on(async {
             let disk = open_disk(&dir).unwrap();
@@ -45,7 +47,9 @@ impl TempDir {
     }
 
     fn rotate(&self, old: &str, new: &str) -> Result<(), String> {
-        let (dir, old, new) = (self.file("data"), self.file(old), self.file(new));
+        let dir = self.file("data");
+        let old = self.file(old);
+        let new = self.file(new);
         run(&KeyCommand::Rotate { dir, old, new }).map_err(|failure| failure.to_string())
     }
 

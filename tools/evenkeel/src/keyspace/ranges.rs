@@ -51,8 +51,9 @@ pub(super) async fn split(
     timeout_s: u64,
 ) -> Result<(), Failure> {
     connection.call(&[b"EVENKEEL", b"KEYSPACE", b"SPLIT", name.as_bytes(), key]).await?;
-    let (start, mut progress, mut last) =
-        (key.escape_ascii().to_string(), Progress::new(), (0, 0.0));
+    let start = key.escape_ascii().to_string();
+    let mut progress = Progress::new();
+    let mut last = (0, 0.0);
     while let Some(range) =
         fetch(connection, name).await?.iter().find(|it| it.filling && it.start == start)
     {

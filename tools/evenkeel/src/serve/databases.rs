@@ -18,7 +18,8 @@ const QUIET_US: u64 = 10_000_000;
 
 /// Returns once all databases have been seen to exist.
 pub(super) async fn create(node: &Node, config: &Config) {
-    let (first, started_us) = (&config.listen.resp_keyspace, clock::monotonic_us());
+    let first = &config.listen.resp_keyspace;
+    let started_us = clock::monotonic_us();
     let is_missing = |database| node.keyspace_number(&database_name(first, database)).is_none();
     let mut reported = None;
     loop {

@@ -28,7 +28,8 @@ const BUDGET_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Warns of the settings of `default` and `cache` that have no effect, because they have been altered.
 pub(super) fn warn_of_altered(node: &Node, config: &Config) {
-    let (default, cache) = (&config.keyspaces.default, &config.keyspaces.cache);
+    let default = &config.keyspaces.default;
+    let cache = &config.keyspaces.cache;
     let configured = [
         (default.memory_max, default.eviction, default.default_ttl, default.ttl_jitter_percent),
         (cache.memory_max, cache.eviction, cache.default_ttl, cache.ttl_jitter_percent),

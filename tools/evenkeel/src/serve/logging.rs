@@ -140,8 +140,8 @@ impl Logger {
 
 impl State {
     fn sinks_for(&self, level: Level, target: &str) -> impl Iterator<Item = &Arc<Sink>> {
-        let (is_enabled, is_audit) =
-            (lock(&self.filter).enables(target, level), target == AUDIT_TARGET);
+        let is_enabled = lock(&self.filter).enables(target, level);
+        let is_audit = target == AUDIT_TARGET;
         self.sinks
             .iter()
             .filter(move |it| if it.name == AUDIT_SINK { is_audit } else { is_enabled })
@@ -221,7 +221,8 @@ type NamedOutput = (&'static str, Box<dyn Output>);
 
 /// Opens the files of the enabled sinks. The other sinks connect on their own threads.
 fn outputs(config: &Config) -> Result<Vec<NamedOutput>, Failure> {
-    let (log, formatter) = (&config.log, Formatter::new(config));
+    let log = &config.log;
+    let formatter = Formatter::new(config);
     file::check(config)?;
     let mut outputs: Vec<NamedOutput> = Vec::new();
     if log.stderr {

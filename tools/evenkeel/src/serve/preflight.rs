@@ -97,7 +97,8 @@ fn encryption(config: &Config) -> Result<Option<Encryption>, Failure> {
     if let (Ok(file), Ok(dir)) = (file.canonicalize(), dir.canonicalize())
         && file.starts_with(&dir)
     {
-        let (file, dir) = (file.display(), dir.display());
+        let file = file.display();
+        let dir = dir.display();
         let message = format!("the key file `{file}` is inside the data directory `{dir}`");
         return Err(Failure::new(Exit::Usage, message)
             .hint("Move it elsewhere, so that a copy of the directory does not include the key."));

@@ -49,7 +49,8 @@ struct State {
 impl Certificates {
     /// Reads the files that the configuration names.
     pub(super) fn load(config: &Config) -> Result<Certificates, Failure> {
-        let (settings, node) = (config.tls.clone(), config.node.name.clone());
+        let settings = config.tls.clone();
+        let node = config.node.name.clone();
         let loaded = load(&settings, &node, None)?.unwrap_or_default();
         let state = State { settings: settings.clone(), loaded: Loaded::default(), generation: 0 };
         let shared = Shared {
@@ -77,7 +78,8 @@ impl Certificates {
     pub(super) fn watch(&self) {
         let certificates = self.clone();
         spawn(async move {
-            let (mut last_failure, mut next_warning_us) = (None, 0);
+            let mut last_failure = None;
+            let mut next_warning_us = 0;
             loop {
                 let warnings = certificates.expiry_warnings();
                 if !warnings.is_empty() && next_warning_us <= clock::monotonic_us() {
@@ -147,7 +149,8 @@ impl Certificates {
     fn replace(&self, settings: Tls, loaded: Loaded) {
         let has_changed = loaded.fingerprint != self.0.state.borrow().loaded.fingerprint;
         if let Some(info) = loaded.certificate.as_ref().filter(|_| has_changed) {
-            let (serial, expires) = (&info.serial, format_time(info.not_after));
+            let serial = &info.serial;
+            let expires = format_time(info.not_after);
             info!(serial, expires, "reloaded the TLS certificates");
         }
         self.install(settings, loaded);
@@ -180,7 +183,8 @@ fn log_failure(failure: &str) {
 
 /// Returns warnings about connections from other machines without TLS, and about the key file.
 pub(super) fn warnings(config: &Config) -> Vec<String> {
-    let (tls, mut warnings) = (&config.tls, Vec::new());
+    let tls = &config.tls;
+    let mut warnings = Vec::new();
     for (name, address) in config.listen.addresses() {
         if address.ip().is_loopback() {
             continue;

@@ -105,7 +105,8 @@ async fn import(
     may_replace: bool,
 ) -> Result<bool, ClientError> {
     let parse = |bytes: &[u8]| serde_json::from_slice::<Value>(bytes).unwrap_or_default();
-    let (existing, wanted) = (parse(&export(cluster).await?), parse(document));
+    let existing = parse(&export(cluster).await?);
+    let wanted = parse(document);
     if !may_replace && existing["revision"] != 0 {
         return Ok(FIELDS.iter().all(|field| existing[field] == wanted[field]));
     }

@@ -69,9 +69,13 @@ impl Deferred {
         client: &mut RestoreClient,
         if_absent: bool,
     ) -> Result<Vec<Outcome>, Failure> {
-        let (values, mut roots, mut outcomes) = (&self.values, self.roots.iter(), Vec::new());
+        let values = &self.values;
+        let mut roots = self.roots.iter();
+        let mut outcomes = Vec::new();
         while roots.len() != 0 {
-            let (mut strings, mut collections, mut bytes) = (Vec::new(), Vec::new(), 0);
+            let mut strings = Vec::new();
+            let mut collections = Vec::new();
+            let mut bytes = 0;
             let mut sparse = Vec::new();
             while bytes < BATCH_BYTES
                 && collections.len() < BATCH_COUNT
@@ -127,7 +131,8 @@ impl Values {
                 absent.insert((spool::create()?, LessSafeKey::new(key.map_err(failure)?)))
             }
         };
-        let (offset, mut value) = (self.size, entry.value.to_vec());
+        let offset = self.size;
+        let mut value = entry.value.to_vec();
         cipher
             .seal_in_place_append_tag(nonce(offset), Aad::empty(), &mut value)
             .map_err(failure)?;

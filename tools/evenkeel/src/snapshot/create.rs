@@ -55,7 +55,8 @@ pub(super) fn run(arguments: &CreateArguments) -> Result<(), Failure> {
     let output = loop {
         let target = Target::create(&path, arguments.force, key.as_ref())?;
         let (reader, contents, committed) = Default::default();
-        let (progress, rate) = (Progress::new(), arguments.rate.map(|rate| rate.0));
+        let progress = Progress::new();
+        let rate = arguments.rate.map(|rate| rate.0);
         let mut output = Output { target, reader, contents, committed, progress, rate };
         match block_on(write(arguments, &mut output)) {
             Ok(()) => break output,
@@ -69,7 +70,8 @@ pub(super) fn run(arguments: &CreateArguments) -> Result<(), Failure> {
             Err(Stop::Failed(failure)) => return Err(failure),
         }
     };
-    let (mut contents, seconds) = (output.contents, output.progress.seconds());
+    let mut contents = output.contents;
+    let seconds = output.progress.seconds();
     contents.file = output.target.path().display().to_string();
     contents.file_bytes = output.target.finish()?;
     contents.encryption_key = key.as_ref().map(|key| key.id().to_string());
@@ -125,10 +127,11 @@ impl Sink<Failure> for Output {
             self.contents.record(&frame, &self.reader, self.contents.started_ms);
             rest = &rest[size..];
         }
-        let (shards, bytes) = (&self.contents.shards, self.reader.offset());
+        let shards = &self.contents.shards;
+        let bytes = self.reader.offset();
         self.progress.at(|seconds| {
-            let (keys, rate) =
-                (shards.iter().map(|it| it.keys).sum::<u64>(), bytes as f64 / seconds);
+            let keys = shards.iter().map(|it| it.keys).sum::<u64>();
+            let rate = bytes as f64 / seconds;
             format!("{} shards, {keys} keys, {}, {}/s", shards.len(), mib(bytes), mib(rate as u64))
         });
         let early =

@@ -172,7 +172,8 @@ impl Decryptor {
         if crc32fast::hash(&header[..48]) != u32::from_le_bytes(field(header, 48)) {
             return Err(DecryptError::Header);
         }
-        let (version, needed) = (u32::from_le_bytes(field(header, 4)), KeyId(field(header, 8)));
+        let version = u32::from_le_bytes(field(header, 4));
+        let needed = KeyId(field(header, 8));
         if version != VERSION {
             return Err(DecryptError::Newer(version));
         }
@@ -180,7 +181,8 @@ impl Decryptor {
         if root.id() != needed {
             return Err(DecryptError::KeyWrong { needed, given: root.id() });
         }
-        let (key, offset) = (root.file_key(header), HEADER_SIZE as u64);
+        let key = root.file_key(header);
+        let offset = HEADER_SIZE as u64;
         Ok(Decryptor { key, previous: Tag::default(), offset, has_ended: false, chunk: Vec::new() })
     }
 

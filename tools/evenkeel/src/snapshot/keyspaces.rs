@@ -174,7 +174,8 @@ pub(super) fn differences(wanted: &[Keyspace], existing: &[Keyspace]) -> Vec<Str
         for ((option, old), (_, new)) in settings(keyspace).into_iter().zip(found) {
             let is_chosen = option != "NUMBER" || !is_database(&keyspace.name, keyspace.number);
             if is_chosen && old != new && !old.is_empty() && !new.is_empty() {
-                let (name, option) = (&keyspace.name, option.to_lowercase());
+                let name = &keyspace.name;
+                let option = option.to_lowercase();
                 sentences.push(format!(
                     "keyspace `{name}`: {option} is {new} in the cluster but {old} in the backup"
                 ));

@@ -65,7 +65,8 @@ impl Scan {
     ) -> Result<(Vec<Vec<Sibling>>, Vec<Dump>), ClientError> {
         let words: Vec<[&[u8]; 3]> = keys.iter().map(|key| read_command(key)).collect();
         let commands: Vec<&[&[u8]]> = words.iter().map(|words| &words[..]).collect();
-        let (mut siblings, mut collections) = (Vec::new(), Vec::new());
+        let mut siblings = Vec::new();
+        let mut collections = Vec::new();
         for (key, reply) in keys.iter().zip(self.client.paced_pipeline(&commands).await?) {
             siblings.push(match reply {
                 _ if reply.error_kind() == Some(ErrorKind::WrongType) => {

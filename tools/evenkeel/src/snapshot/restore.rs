@@ -81,14 +81,17 @@ async fn restore(
     listed: &[Keyspace],
 ) -> Result<Report, Failure> {
     let wanted = &Vec::from_iter(listed.iter().filter(|it| !it.is_built_in()).cloned());
-    let (target, if_absent) = (&arguments.target, arguments.merge);
+    let target = &arguments.target;
+    let if_absent = arguments.merge;
     let mut client = RestoreClient::connect(&target.client, target.timeout()).await?;
     let mut report = Report { file: contents.file.clone(), ..Report::default() };
     let after = create_keyspaces(&mut client, arguments, wanted, &mut report).await?;
     report.warnings.extend(keyspaces::alter_built_in(client.cluster(), listed, !if_absent).await?);
     client.read_default_ttl().await?;
     report.warnings.extend(renew_versions(&mut client).await?);
-    let (mut remaining, mut current, mut deferred) = (with_keys(wanted), None, Deferred::default());
+    let mut remaining = with_keys(wanted);
+    let mut current = None;
+    let mut deferred = Deferred::default();
     let mut progress = Progress::new();
     loop {
         let has_default_ttl = client.has_default_ttl();
@@ -257,7 +260,8 @@ fn read_batch<T: Restorable>(
     decode: impl Fn(&Entry<'_>) -> Option<T>,
 ) -> Result<Batch<T>, Failure> {
     let mut batch = Batch { items: Vec::new(), collections: Vec::new(), is_last: false };
-    let (mut bytes, now_ms) = (0, clock::wall_ms());
+    let mut bytes = 0;
+    let now_ms = clock::wall_ms();
     while bytes < BATCH_BYTES && batch.items.len() < BATCH_COUNT {
         let read = source.next(|frame, _| {
             batch.is_last = matches!(frame, Frame::End(_));

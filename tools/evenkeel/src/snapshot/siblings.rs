@@ -194,7 +194,8 @@ mod tests {
         let details =
             |value| Reply::Array(vec![Reply::bulk(value), Reply::Integer(5), Reply::Integer(-1)]);
         let found = Reply::Array(found.iter().map(details).collect());
-        let (mut reply, mut writes) = (Reply::Array(vec![Reply::bulk("seen"), found]), Vec::new());
+        let mut reply = Reply::Array(vec![Reply::bulk("seen"), found]);
+        let mut writes = Vec::new();
         while item.advance(&reply, if_absent).is_none() {
             writes.push(String::from_utf8(item.command(if_absent).join(&b' ')).unwrap());
             reply = Reply::OK;

@@ -58,7 +58,9 @@ impl Source {
             let message = format!("{} is a directory, not a backup file", path.display());
             return Err(Failure::new(Exit::Usage, message));
         }
-        let (layer, reader, buffer) = (Layer::Unknown, FileReader::default(), Vec::new());
+        let layer = Layer::Unknown;
+        let reader = FileReader::default();
+        let buffer = Vec::new();
         Ok(Source { path: path.to_owned(), file, key, layer, reader, buffer, used: 0 })
     }
 

@@ -6,7 +6,9 @@ const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 pub(super) fn utc(ms: u64) -> String {
     let (year, month, day) = date(ms / DAY_MS);
     let seconds = ms % DAY_MS / 1000;
-    let (hour, minute, second) = (seconds / 3600, seconds / 60 % 60, seconds % 60);
+    let hour = seconds / 3600;
+    let minute = seconds / 60 % 60;
+    let second = seconds % 60;
     format!("{year:04}-{month:02}-{day:02} {hour:02}:{minute:02}:{second:02}")
 }
 

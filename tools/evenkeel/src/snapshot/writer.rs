@@ -249,8 +249,8 @@ impl RestoreClient {
         &mut self,
         keyspace: &str,
     ) -> Result<Option<Vec<u8>>, Failure> {
-        let (mut scan, mut cursor) =
-            (Scan::begin(&mut self.cluster, keyspace).await.map_err(failure)?, 0);
+        let mut scan = Scan::begin(&mut self.cluster, keyspace).await.map_err(failure)?;
+        let mut cursor = 0;
         loop {
             let (next, mut keys) = scan.page(cursor).await.map_err(failure)?;
             if next == 0 || !keys.is_empty() {
@@ -264,14 +264,16 @@ impl RestoreClient {
     /// shard. `DBSIZE` is not sufficient: in redirect mode it covers only the shards that one node
     /// leads.
     pub(super) async fn any_key(&mut self, keyspace: &str) -> Result<Option<Vec<u8>>, Failure> {
-        let (mut shard, mut shard_count) = (0, 1);
+        let mut shard = 0;
+        let mut shard_count = 1;
         while u32::from(shard) < shard_count {
             let begun = match keyspace {
                 DEFAULT_NAME => self.cluster.begin(shard).await,
                 _ => self.cluster.begin_in(keyspace, shard).await,
             };
             let begun = begun.map_err(failure)?;
-            let (mut index, mut first) = (0, self.cluster.next(&begun, 0).await.map_err(failure)?);
+            let mut index = 0;
+            let mut first = self.cluster.next(&begun, 0).await.map_err(failure)?;
             // The chunks of a deleted collection remain for a moment.
             while matches!(&first, Step::Part(part) if first_key(part).is_none()) {
                 index += 1;

@@ -40,7 +40,8 @@ pub(super) fn write(text: &mut String, nodes: &[NodeStatus]) {
     );
     write_table(text, &table);
     for (kind, reporters) in frequent {
-        let (count, node_count) = (reporters.len(), BTreeSet::from_iter(reporters).len());
+        let count = reporters.len();
+        let node_count = BTreeSet::from_iter(reporters).len();
         let total = servers.len();
         text.push_str(&format!("The {kind} row is one of {count}, for {node_count} of {total} nodes; `--output json` lists all.\n"));
     }

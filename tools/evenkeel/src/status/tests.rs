@@ -29,7 +29,8 @@ fn node(name: &str) -> NodeStatus {
         keyspaces: Vec::new(),
         warm_start: None,
     };
-    let (id, address) = (format!("{name}id"), "127.0.0.1:7001".to_owned());
+    let id = format!("{name}id");
+    let address = "127.0.0.1:7001".to_owned();
     NodeStatus {
         id,
         name: name.to_owned(),
@@ -42,7 +43,8 @@ fn node(name: &str) -> NodeStatus {
 }
 
 fn unreachable_node() -> NodeStatus {
-    let (id, address) = ("0123456789abcdef".to_owned(), "127.0.0.1:7002".to_owned());
+    let id = "0123456789abcdef".to_owned();
+    let address = "127.0.0.1:7002".to_owned();
     let error = Some("no response".to_owned());
     NodeStatus {
         liveness: None,

@@ -36,7 +36,8 @@ impl NodeProcess {
         let to_failure = |error: io::Error| {
             Failure::new(Exit::Internal, format!("cannot start {name}")).because(&error)
         };
-        let (config, log) = (dir.join("evenkeel.yaml"), dir.join("log"));
+        let config = dir.join("evenkeel.yaml");
+        let log = dir.join("log");
         let output = File::options().create(true).append(true).open(&log).map_err(to_failure)?;
         let mut command = Command::new(std::env::current_exe().map_err(to_failure)?);
         Override::variables().for_each(|name| _ = command.env_remove(name));

@@ -63,7 +63,8 @@ pub(super) fn text(plans: &[NodePlan], cluster_dir: &ClusterDir, keyspaces: &[Ke
 fn secure_text(node: &NodePlan, cluster_dir: &ClusterDir) -> String {
     let ca = quote(&security::ca_file(cluster_dir));
     let key = quote(&security::admin_key_file(cluster_dir));
-    let (address, port) = (node.client, application_port(node));
+    let address = node.client;
+    let port = application_port(node);
     let mut text = format!(
         "Connect with the admin key:\n  \
          REDISCLI_AUTH=\"$(cat {key})\" redis-cli -p {port} --tls --cacert {ca}\n  \

@@ -32,7 +32,8 @@ const NAMED_COUNT_MAX: usize = 8;
 pub(super) async fn until_usable(plans: &[NodePlan]) -> Vec<Keyspace> {
     let deadline = clock::monotonic_us() + WAIT_US_MAX;
     let alter_deadline = clock::monotonic_us() + CATCH_UP_US_MAX;
-    let (mut keyspaces, databases) = (Vec::new(), expected_databases(&plans[0]).await);
+    let mut keyspaces = Vec::new();
+    let databases = expected_databases(&plans[0]).await;
     for plan in plans {
         loop {
             keyspaces = fetch(plan).await.unwrap_or(keyspaces);

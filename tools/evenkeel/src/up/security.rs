@@ -84,7 +84,8 @@ fn remove_if_expired(ca: &Path) -> Result<(), Failure> {
 /// Returns the means that a node's own configuration gives for connecting to it. A file that cannot
 /// be used is left out, because the node reports that better.
 pub(super) fn of_node(config: &Config) -> Security {
-    let (tls, mut security) = (&config.tls, Security::default());
+    let tls = &config.tls;
+    let mut security = Security::default();
     if let Some(chain) = tls.cert_file.as_deref().filter(|_| tls.covers("resp")) {
         let identity = (chain, tls.key_file.as_deref().unwrap_or(chain));
         let identity =

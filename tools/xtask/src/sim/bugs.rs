@@ -42,7 +42,8 @@ pub(super) fn bugs(simulator: &Simulator, options: &Options) -> Result<bool, Err
         return Err(Error::new(format!("unknown bug; known bugs: {}", names.join(", "))));
     }
     let search = Search::new(simulator, options)?;
-    let (begun, processor_begun) = (now(), processor_s());
+    let begun = now();
+    let processor_begun = processor_s();
     let mut rows = search.all(&selected)?;
     let took =
         Timing { real_s: begun.elapsed().as_secs(), processor_s: processor_s() - processor_begun };
@@ -166,7 +167,9 @@ impl<'a> Search<'a> {
         // The canary must be found by the first seed.
         let seeds_max = if bug.name == CANARY { 1 } else { SEEDS_MAX };
         let seeds_max = seeds_max.min(self.options.seeds.unwrap_or(seeds_max));
-        let (mut tried, mut run, mut find) = (0, 0, None);
+        let mut tried = 0;
+        let mut run = 0;
+        let mut find = None;
         while tried < seeds_max && find.is_none() {
             let healthy = self.run_of(bug, self.first + tried);
             tried += 1;

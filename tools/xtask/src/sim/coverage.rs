@@ -135,7 +135,8 @@ mod tests {
     }
 
     fn outcome(text: &str) -> Outcome {
-        let (line, text) = (String::new(), text.to_owned());
+        let line = String::new();
+        let text = text.to_owned();
         Outcome { seed: 1, is_ok: true, line, text, took: Duration::ZERO }
     }
 

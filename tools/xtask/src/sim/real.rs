@@ -38,7 +38,9 @@ pub(crate) fn real(options: &Options) -> Result<bool, Error> {
     cargo(&root, &[&targets[..], &["--config", ".cargo/optimized.toml"]].concat())?;
     let binaries = target.join("debug");
     let names = names(&binaries, options.scenario.as_deref())?;
-    let (mut run_count, mut failed, mut skipped) = (0, 0, 0);
+    let mut run_count = 0;
+    let mut failed = 0;
+    let mut skipped = 0;
     for name in &names {
         let first = options.from.unwrap_or(1);
         for seed in first..first + options.seeds.unwrap_or(1) {

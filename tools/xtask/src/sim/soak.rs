@@ -39,8 +39,10 @@ pub(super) fn soak(simulator: &Simulator, options: &Options) -> Result<bool, Err
     let time_max = Duration::from_secs(options.hours.saturating_mul(3_600));
     let seeds_max = options.seeds.unwrap_or(u64::MAX);
     println!("soak: starting at seed {first}, scenarios: {}", rotation.scenarios().join(", "));
-    let (begun, next) = (Instant::now(), AtomicU64::new(0));
-    let (totals, reported) = (Mutex::new(Totals::default()), Mutex::new(Duration::ZERO));
+    let begun = Instant::now();
+    let next = AtomicU64::new(0);
+    let totals = Mutex::new(Totals::default());
+    let reported = Mutex::new(Duration::ZERO);
     let coverage = Mutex::new(Coverage::new(simulator)?);
     std::thread::scope(|scope| {
         for _ in 0..options.jobs {

@@ -254,7 +254,8 @@ impl Catalog {
         let Catalog { version, flush_count, version_salt, .. } = *self;
         let profiles = self.profiles.iter().map(|(name, it)| ProfileProto::of(name, it)).collect();
         let rebalancing = Some(&self.rebalancing).filter(|it| **it != Rebalancing::default());
-        let (last_id, rebalancing) = (self.last_id.0.into(), rebalancing.map(RebalancingProto::of));
+        let last_id = self.last_id.0.into();
+        let rebalancing = rebalancing.map(RebalancingProto::of);
         CatalogProto {
             version,
             last_id,
@@ -460,7 +461,8 @@ impl UpdatesProto {
 
     fn parse<T>(self, value: impl Fn(UpdateProto) -> Option<T>) -> Option<Vec<(ShardId, T)>> {
         let parse = |update: UpdateProto| {
-            let (keyspace, shard) = (keyspace_id(update.keyspace)?, update.shard.try_into().ok()?);
+            let keyspace = keyspace_id(update.keyspace)?;
+            let shard = update.shard.try_into().ok()?;
             Some((ShardId { keyspace, shard }, value(update)?))
         };
         self.shards.into_iter().map(parse).collect()

@@ -78,7 +78,8 @@ impl FromStr for Mode {
         let found = Mode::ALL.iter().find(|mode| mode.name().eq_ignore_ascii_case(text));
         found.copied().ok_or_else(|| {
             let names: Vec<&str> = Mode::ALL.iter().map(|mode| mode.name()).collect();
-            let (text, names) = (printable(text), names.join(", "));
+            let text = printable(text);
+            let names = names.join(", ");
             CatalogError::Invalid(format!("unknown replication mode `{text}`: use one of {names}"))
         })
     }

@@ -107,7 +107,8 @@ pub fn create_system_among(
     map: &PlacementMap,
     is_eligible: impl Fn(ReplicaId) -> bool,
 ) -> Result<KeyspaceEntry, MapError> {
-    let (shards, memory_bytes_max) = (Some(1), Some(SYSTEM_MEMORY_BYTES));
+    let shards = Some(1);
+    let memory_bytes_max = Some(SYSTEM_MEMORY_BYTES);
     let options = KeyspaceOptions { shards, memory_bytes_max, ..KeyspaceOptions::default() };
     Ok(balanced(map, new_entry(map, (SYSTEM_NAME, 0), Mode::Paxos, &options)?, is_eligible))
 }
@@ -258,7 +259,8 @@ pub fn drain(
 /// nodes except those in `without`.
 pub fn balance(map: &PlacementMap, without: &[ReplicaId]) -> Moves {
     let mut planner = Planner::new(map, |node| !without.contains(&node));
-    let (keyspaces, mut moves) = (map.catalog().keyspaces(), Moves::default());
+    let keyspaces = map.catalog().keyspaces();
+    let mut moves = Moves::default();
     let mut layouts = Vec::from_iter(keyspaces.iter().map(|it| resized(map, it, &mut planner)));
     for shares in [Shares::Keyspace, Shares::All] {
         while layouts
@@ -373,7 +375,8 @@ pub(super) fn check_options(
 fn place(map: &PlacementMap, keyspace: &KeyspaceEntry, shard: u16) -> Shard {
     let mut nodes: Vec<_> = map.nodes().iter().collect();
     nodes.sort_unstable_by_key(|node| &node.name);
-    let (count, turn) = (nodes.len(), usize::from(keyspace.id.0) + usize::from(shard));
+    let count = nodes.len();
+    let turn = usize::from(keyspace.id.0) + usize::from(shard);
     nodes.rotate_left(turn % count);
     nodes[1..].rotate_left(turn / count % (count - 1).max(1));
 
@@ -404,8 +407,8 @@ fn place(map: &PlacementMap, keyspace: &KeyspaceEntry, shard: u16) -> Shard {
 /// allow. A primary is never removed.
 fn resized(map: &PlacementMap, keyspace: &KeyspaceEntry, planner: &mut Planner<'_>) -> Layout {
     let least = if keyspace.mode.uses_consensus() { VOTER_COUNT_WANTED } else { 1 };
-    let (target, mut layout) =
-        (usize::from(keyspace.replicas).max(least), Layout::of_keyspace(map, keyspace));
+    let target = usize::from(keyspace.replicas).max(least);
+    let mut layout = Layout::of_keyspace(map, keyspace);
     planner.grow(&mut layout, target);
     for (number, shard) in keyspace.shards.iter().enumerate() {
         planner.shrink(&mut layout, number, target, shard.primary.as_ref().map(|it| it.node));

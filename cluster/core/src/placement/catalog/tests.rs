@@ -180,7 +180,8 @@ fn unknown_fields_are_rejected() {
 fn a_multi_master_shard_keeps_its_previous_replicas_until_the_move_is_finished() {
     let mut map = upgraded(5);
     let keyspace = create(&mut map, "a", Mode::MultiMaster);
-    let (id, first) = (ShardId { keyspace: keyspace.id, shard: 0 }, &keyspace.shards[0].replicas);
+    let id = ShardId { keyspace: keyspace.id, shard: 0 };
+    let first = &keyspace.shards[0].replicas;
     let nodes = |ids: [u64; 2]| Configuration::new(ids.map(ReplicaId).to_vec());
     for replicas in [nodes([1, 2]), nodes([4, 5])] {
         apply(&mut map, Change::SetReplicas(alloc::vec![(id, replicas)])).expect("valid");
@@ -241,7 +242,8 @@ fn settings_that_older_nodes_lack_need_the_cluster_version() {
                 );
                 continue;
             }
-            let (mut changed, change) = (map.clone(), planned.expect("valid"));
+            let mut changed = map.clone();
+            let change = planned.expect("valid");
             apply(&mut changed, change.clone()).expect("valid");
             assert_eq!(changed.unaltered_shared().is_none(), matches!(change, Change::Alter(_)));
         }

@@ -54,7 +54,8 @@ fn drain_spreads_replicas_evenly_over_other_nodes() {
             assert_eq!(plan.votes_moved, plan.lower_bound, "the plan is minimal");
             let shares =
                 replica_counts(&after).into_iter().filter(|replica_counts| *replica_counts > 0);
-            let (least, most) = (shares.clone().min().unwrap(), shares.max().unwrap());
+            let least = shares.clone().min().unwrap();
+            let most = shares.max().unwrap();
             let even = 256.0 * 3.0 / (count - 1) as f64;
             assert!(most as f64 <= even * 1.1 && even * 0.9 <= least as f64, "{least} to {most}");
         }
@@ -92,10 +93,8 @@ fn balance_is_even_and_minimal() {
         };
         let plan = balance(&drained, &[]);
         let after = apply(&drained, &plan);
-        let (least, most) = (
-            *replica_counts(&after).iter().min().unwrap(),
-            *replica_counts(&after).iter().max().unwrap(),
-        );
+        let least = *replica_counts(&after).iter().min().unwrap();
+        let most = *replica_counts(&after).iter().max().unwrap();
         assert!(most <= least + 1, "{least} to {most}");
         assert!(after.shards().iter().all(|shard| shard.voters.voters.len() == 3));
         assert_eq!(plan.votes_moved, plan.lower_bound, "{count} nodes");
@@ -171,10 +170,12 @@ fn invalid_move_is_rejected_with_reason() {
 fn balance_adds_replicas_as_cluster_grows() {
     let mut map = map(1, 64);
     for id in 2..=5_u64 {
-        let (name, at_epoch) = (format!("node-{id}"), map.epoch());
+        let name = format!("node-{id}");
+        let at_epoch = map.epoch();
         map.apply(&MapCommand::Expect { at_epoch, name: name.clone() }).unwrap();
         let NodeInfo { peer_address, client_address, .. } = nodes(id).pop().unwrap();
-        let (at_epoch, replica) = (map.epoch(), ReplicaId(id));
+        let at_epoch = map.epoch();
+        let replica = ReplicaId(id);
         let admit = MapCommand::Admit { at_epoch, name, replica, peer_address, client_address };
         map.apply(&admit).unwrap();
         let plan = balance(&map, &[]);
@@ -188,8 +189,8 @@ fn balance_adds_replicas_as_cluster_grows() {
         let voter_count = VOTER_COUNT_WANTED.min(id as usize);
         assert!(after.shards().iter().all(|shard| shard.voters.voters.len() == voter_count));
         let replica_counts = replica_counts(&after);
-        let (least, most) =
-            (replica_counts.iter().min().unwrap(), replica_counts.iter().max().unwrap());
+        let least = replica_counts.iter().min().unwrap();
+        let most = replica_counts.iter().max().unwrap();
         assert!(most - least <= 1, "{replica_counts:?}");
         assert_eq!(moved(&map, &after), plan.votes_moved);
         assert_eq!(plan.votes_moved, plan.lower_bound);

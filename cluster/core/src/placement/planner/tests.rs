@@ -21,7 +21,8 @@ pub(crate) fn cluster(count: u64, profile: impl Fn(u64) -> (u64, u64, u32)) -> P
     let mut map = map.starting_at(VERSION_PROFILES).unwrap();
     for (position, node) in (0..).zip(nodes(count)) {
         let (zone, host, weight) = profile(position);
-        let (zone, host) = (Some(format!("z{zone}")), Some(format!("z{zone}-{host}")));
+        let host = Some(format!("z{zone}-{host}"));
+        let zone = Some(format!("z{zone}"));
         apply(&mut map, Change::SetProfile(node.name, NodeProfile { zone, host, weight })).unwrap();
     }
     PlacementMap::decode(&map.encode()).unwrap()
@@ -72,7 +73,9 @@ pub(crate) fn assert_is_separated(map: &PlacementMap, seed: u64) {
 fn every_plan_uses_as_many_zones_and_hosts_as_it_can() {
     for seed in 0..200 {
         let below = |stream: u64, bound: u64| scramble(seed << 16 | stream) % bound;
-        let (count, zones, hosts) = (4 + below(1, 29), 1 + below(2, 4), 1 + below(3, 4));
+        let count = 4 + below(1, 29);
+        let zones = 1 + below(2, 4);
+        let hosts = 1 + below(3, 4);
         let mut map = cluster(count, |it| {
             (below(100 + it, zones), below(200 + it, hosts), 1 + below(300 + it, 3) as u32)
         });
@@ -106,7 +109,8 @@ fn light_nodes_get_their_share_of_keyspaces_with_few_shards() {
 
 #[test]
 fn a_new_keyspace_does_not_prefer_an_empty_node_that_is_down() {
-    let (mut map, down) = (cluster(9, |it| (it, 0, 1)), ReplicaId(9));
+    let mut map = cluster(9, |it| (it, 0, 1));
+    let down = ReplicaId(9);
     drain(&mut map, down);
     let uses = |is_up: bool| {
         let entry = catalog::plan::create_system_among(&map, |node| is_up || node != down);
@@ -117,7 +121,8 @@ fn a_new_keyspace_does_not_prefer_an_empty_node_that_is_down() {
 
 #[test]
 fn a_new_node_gets_its_share_of_keyspaces_with_few_shards() {
-    let (mut map, new) = (cluster(32, |it| (it, 0, 1)), ReplicaId(32));
+    let mut map = cluster(32, |it| (it, 0, 1));
+    let new = ReplicaId(32);
     (0..16).for_each(|number| create(&mut map, &format!("k{number}"), Mode::Paxos));
     drain(&mut map, new);
     balance(&mut map, &[new]);

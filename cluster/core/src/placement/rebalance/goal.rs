@@ -29,7 +29,8 @@ impl Goal {
     /// Returns the planned replicas of `view.shards`. Plans again if the map has changed in any other
     /// way than towards them.
     pub(super) fn update(&mut self, view: &View<'_>) -> impl Iterator<Item = &Configuration> {
-        let (map, catalog) = (view.map, view.map.catalog());
+        let map = view.map;
+        let catalog = view.map.catalog();
         let inputs = Inputs {
             profiles: map.nodes().iter().map(|it| (it.replica, map.profile_of(it))).collect(),
             without: view.members().filter(|it| !view.is_up(*it) || map.is_excluded(*it)).collect(),

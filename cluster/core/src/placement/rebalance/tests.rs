@@ -56,7 +56,9 @@ impl Model {
 
     /// Returns the number of copies made.
     fn finish_moves(&mut self) -> usize {
-        let (map, observed, mut count) = (self.map.clone(), self.observed.clone(), 0);
+        let map = self.map.clone();
+        let observed = self.observed.clone();
+        let mut count = 0;
         for ShardView { id, mode, replicas, holders, leader, is_moving, .. } in
             View::new(&map, &observed).shards
         {

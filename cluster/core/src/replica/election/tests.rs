@@ -9,15 +9,19 @@ use crate::raft::Terms;
 /// because promises may be large and slow to arrive.
 #[test]
 fn second_election_attempt_has_longer_timeout() {
-    let (id, other, timing) = (ReplicaId(1), ReplicaId(2), Timing::default());
+    let id = ReplicaId(1);
+    let other = ReplicaId(2);
+    let timing = Timing::default();
     let configuration = Configuration::new(vec![id, other]);
     let mut replica = Replica::new(id, configuration, timing, 7, None, Micros(0));
     let mut run_election = || {
         loop {
-            let (now, mut effects) = (replica.due_at(), Effects::default());
+            let now = replica.due_at();
+            let mut effects = Effects::default();
             replica.step(now, Input::Tick, Terms::None, &mut effects);
             if let State::PreVote(vote) = &replica.state {
-                let (ballot, promised) = (vote.ballot, Ballot::default());
+                let ballot = vote.ballot;
+                let promised = Ballot::default();
                 let message = Message::PrePromise { ballot, granted: true, promised };
                 replica.step(
                     now,
@@ -29,7 +33,8 @@ fn second_election_attempt_has_longer_timeout() {
             }
         }
     };
-    let (first, second) = (run_election(), run_election());
+    let first = run_election();
+    let second = run_election();
     assert!(first < timing.election_max);
     let more = Micros(RETRY_EXTRA_TIMEOUTS * timing.election_max.0);
     assert!(more.plus(timing.election_min) <= second, "{second:?}");

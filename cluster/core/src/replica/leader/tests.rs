@@ -3,7 +3,8 @@ use super::*;
 /// An idle shard must not be mistaken for a slow disk.
 #[test]
 fn leader_disk_lags_only_while_it_lacks_committed_entries() {
-    let (commit, noop_index) = (LogIndex(4), LogIndex(5));
+    let commit = LogIndex(4);
+    let noop_index = LogIndex(5);
     let mut leadership =
         Leadership::new(commit, noop_index, BTreeSet::from([ReplicaId(2)]), Micros(0), Micros(10));
     let mut own_disk_lags = |own: u64, now: u64| {

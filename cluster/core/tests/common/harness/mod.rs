@@ -276,7 +276,8 @@ impl World {
 
     fn fetch_log(&mut self, link: &str, first: &str, last: &str, output: &mut String) {
         let (from, to) = ends(link);
-        let (first, last) = (LogIndex(first.parse().unwrap()), LogIndex(last.parse().unwrap()));
+        let first = LogIndex(first.parse().unwrap());
+        let last = LogIndex(last.parse().unwrap());
         let disk = &self.disks[&from].recovered.as_ref().unwrap().recovered;
         let read = disk.entries.iter().filter(|entry| first <= entry.slot && entry.slot <= last);
         let payloads = read.map(|entry| entry.payload.clone()).collect();
@@ -352,7 +353,8 @@ impl World {
                 .map(|index| replica.entry(index).map_or("hole".into(), show_entry))
                 .collect();
             let role = show_role(status.role);
-            let (commit, log) = (status.commit.0, log.join(", "));
+            let commit = status.commit.0;
+            let log = log.join(", ");
             writeln!(output, "{}: {role}, commit={commit}, log [{log}]", id.0).unwrap();
         }
     }

@@ -338,7 +338,8 @@ impl World {
         let Some(replica) = node.replica.as_ref().filter(|replica| clock < replica.due_at()) else {
             return;
         };
-        let (mut ticked, mut effects) = (replica.clone(), Effects::default());
+        let mut ticked = replica.clone();
+        let mut effects = Effects::default();
         ticked.step(clock, Input::Tick, Terms::None, &mut effects);
         let nothing = effects.drain().len() == 0 && ticked == *replica;
         assert!(nothing, "seed {}: {id:?} acted on a tick before `due_at`", self.seed);
@@ -555,10 +556,12 @@ impl World {
     /// Serves `Effect::CatchUp`, at random either with a log fetch of a few entries or with a
     /// snapshot.
     fn catch_up(&mut self, id: ReplicaId, to: ReplicaId, first: LogIndex) {
-        let (has_log, count) = (self.random.permille(600), 1 + self.random.below(5));
+        let has_log = self.random.permille(600);
+        let count = 1 + self.random.below(5);
         let delay = 1 + self.random.below(100 * MILLISECOND);
         let node = &self.nodes[&id];
-        let (index, process_run) = (node.applied, node.process_run);
+        let index = node.applied;
+        let process_run = node.process_run;
         if has_log {
             let last = index.min(LogIndex(first.0 + count - 1));
             let payloads = self.oracle.committed_payloads(first, last);

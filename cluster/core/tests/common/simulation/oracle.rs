@@ -53,7 +53,8 @@ impl Oracle {
     }
 
     pub(crate) fn committed(&mut self, id: ReplicaId, entry: &Entry) {
-        let (index, payload) = (entry.slot, &(term_of(entry.ballot), entry.payload.clone()));
+        let index = entry.slot;
+        let payload = &(term_of(entry.ballot), entry.payload.clone());
         let seed = self.seed;
         let committed = self.committed.entry(index).or_insert_with(|| {
             self.statistics.commits += 1;
@@ -108,7 +109,8 @@ impl Oracle {
         let Some((id, _, replica)) = holders.next() else { return };
         let second = holders.next().map(|(id, ..)| id);
         assert!(second.is_none(), "seed {seed}: {id:?} and {second:?} both hold a lease");
-        let (commit, committed) = (replica.status().commit, self.last());
+        let commit = replica.status().commit;
+        let committed = self.last();
         assert!(
             committed <= commit,
             "seed {seed}: {id:?} holds a lease at {commit:?} of {committed:?}"

@@ -102,7 +102,8 @@ pub(super) async fn add(
         if PlantedBug::ScriptBucketOverwritten.is_planted() {
             condition = ItemCondition::Always;
         }
-        let (key, value) = (key_of(&source.digest), bucket.encode_to_vec().into());
+        let key = key_of(&source.digest);
+        let value = bucket.encode_to_vec().into();
         let put = ItemCommand::Put { key, value, ttl_ms: None, condition };
         if let ItemReply::Written { .. } = node.execute_system_item(put).await? {
             return Ok(true);

@@ -117,7 +117,8 @@ impl Accounts {
 
     /// Returns a user with the grants of `roles`. Roles that do not exist are left out.
     pub(crate) fn principal(&self, name: &str, roles: &[String]) -> Principal {
-        let (mut known, mut grants) = (Vec::new(), Vec::new());
+        let mut known = Vec::new();
+        let mut grants = Vec::new();
         for role in roles {
             if let Some(more) = self.grants_of(role) {
                 known.push(role.clone());

@@ -135,9 +135,11 @@ impl Store {
         node: &Rc<Node>,
         mut save: impl AsyncFnMut(Vec<u8>) -> bool,
     ) -> Infallible {
-        let (mut saved, mut reported) = (0, 0);
+        let mut saved = 0;
+        let mut reported = 0;
         loop {
-            let (generation, latest) = (self.generation(), self.latest.borrow().clone());
+            let generation = self.generation();
+            let latest = self.latest.borrow().clone();
             if let Some(Snapshot { accounts, origin: Origin::Cluster(_) }) = latest
                 && node.has_system_keyspace()
             {
@@ -170,7 +172,8 @@ impl Store {
             Origin::Cluster(Some(version)) => ItemCondition::Version(version),
             _ => ItemCondition::Absent,
         };
-        let (value, generation) = (accounts.encode_checked()?, self.generation());
+        let value = accounts.encode_checked()?;
+        let generation = self.generation();
         let put = ItemCommand::Put { key: DOCUMENT_KEY, value, ttl_ms: None, condition };
         let ItemReply::Written { version } = node.execute_system_item(put).await? else {
             return Ok(None);
@@ -186,7 +189,8 @@ impl Store {
         if let Some(latest) = latest.filter(|it| it.origin == Origin::Cluster(version)) {
             return Ok(latest);
         }
-        let (get, generation) = (ItemCommand::Get { key: DOCUMENT_KEY }, self.generation());
+        let get = ItemCommand::Get { key: DOCUMENT_KEY };
+        let generation = self.generation();
         let (accounts, version) = match node.execute_system_item(get).await.map_err(unavailable)? {
             ItemReply::Found { value, version, .. } => (Accounts::decode(&value), version),
             _ => (Ok(Accounts::default()), None),

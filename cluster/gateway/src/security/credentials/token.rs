@@ -176,7 +176,8 @@ impl Verifier {
         if !header["crit"].is_null() {
             return Err(wrong("the token needs an extension (`crit`) that is not supported"));
         }
-        let (options, id) = (self.options.borrow(), header["kid"].as_str());
+        let options = self.options.borrow();
+        let id = header["kid"].as_str();
         let keys = options.keys.as_ref().ok_or_else(fetching)?;
         let has_id = |key: &&TokenKey| id.zip(key.id.as_deref()).is_none_or(|(a, b)| a == b);
         let mut candidates: Vec<&TokenKey> = keys.0.iter().filter(has_id).collect();

@@ -120,7 +120,8 @@ fn read_jwk(jwk: &Value) -> Option<TokenKey> {
             (Algorithm::HS256, DecodingKey::from_secret(&secret).ok()?)
         }
         ("RSA", _) => {
-            let (modulus, exponent) = (bytes("n")?, bytes("e")?);
+            let modulus = bytes("n")?;
+            let exponent = bytes("e")?;
             // Some issuers encode the modulus as a signed integer.
             let modulus = modulus.strip_prefix(&[0]).unwrap_or(&modulus);
             let key = DecodingKey::from_rsa_raw_components(modulus, &exponent);

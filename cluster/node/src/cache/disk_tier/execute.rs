@@ -54,7 +54,8 @@ impl LocalCache {
         {
             return Execution::Done(reply);
         }
-        let (owned, intents) = (command.into_owned(), intents_of([*command]));
+        let owned = command.into_owned();
+        let intents = intents_of([*command]);
         self.execute_after_prepare(
             intents,
             AccessIntent::of(command),

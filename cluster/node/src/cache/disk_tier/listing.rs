@@ -127,8 +127,11 @@ impl LocalCache {
         let width = (u64::from(RANK_COUNT) * count / total).clamp(1, (RANK_COUNT - start).into());
         let mut end = start + width as u32;
 
-        let (filter, mut keys) = (Filter::new(pattern, kind), Vec::new());
-        let (mut size, mut steps, mut last_rank) = (0, 0, None);
+        let filter = Filter::new(pattern, kind);
+        let mut keys = Vec::new();
+        let mut size = 0;
+        let mut steps = 0;
+        let mut last_rank = None;
         for Listed { rank, key, value_type, expires_at_ms } in
             self.keys_with_ranks(start..end).await
         {
@@ -193,7 +196,8 @@ impl LocalCache {
     }
 
     fn keys_in_memory(&self, ranks: &Range<u32>) -> Vec<Listed> {
-        let (store, mut listed) = (self.store(), Vec::new());
+        let store = self.store();
+        let mut listed = Vec::new();
         let first = Rank::from_number(ranks.start.into()).expect("a range starts at a rank");
         for slot in (0..SLOT_COUNT).filter(|slot| store.len_in(*slot) != 0) {
             listed.extend(store.keys_between(slot, first, ranks.end).map(|(rank, key, found)| {

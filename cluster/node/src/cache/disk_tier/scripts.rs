@@ -22,7 +22,8 @@ const TIME_MAX_US: u64 = 8_000_000;
 impl LocalCache {
     /// The connection must have no other command in flight.
     pub(crate) async fn run_scripts(&self, transaction: &Transaction) -> Result<Reply, Reply> {
-        let (mut intents, mut fetched) = (BTreeMap::new(), FetchedValues::default());
+        let mut intents = BTreeMap::new();
+        let mut fetched = FetchedValues::default();
         let mut used_us = 0;
         while fetched.round_count < ROUND_COUNT_MAX && used_us < TIME_MAX_US {
             script::wait_for_turn().await;

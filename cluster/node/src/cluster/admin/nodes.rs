@@ -250,7 +250,8 @@ impl Admin {
         let reachable = others.clone().filter(|node| {
             node.replica == self.context.replica() || self.peers.is_connected(&node.name)
         });
-        let (count, reachable) = (others.count(), reachable.count());
+        let count = others.count();
+        let reachable = reachable.count();
         if count == 0 && map.servers().count() == 1 {
             return Err(
                 ErrorKind::Rejected.error(format_args!("`{name}` is the cluster's last node"))

@@ -67,7 +67,8 @@ impl BackupClient {
 
     /// Keeps the other snapshots of a set from being dropped as idle.
     pub(super) fn keep_set_open(&self, token: Token) {
-        let (mut recent, id) = (self.keepalives.0.borrow_mut(), *set_of(token.id).end());
+        let mut recent = self.keepalives.0.borrow_mut();
+        let id = *set_of(token.id).end();
         recent.retain(|_, sent_us| now().0 < *sent_us + KEEPALIVE_US);
         if token.is_in_set() && !recent.contains_key(&id) {
             recent.insert(id, now().0);
@@ -118,7 +119,8 @@ impl BackupClient {
         let deadline_us = now().0 + self.context.config().request_timeout.as_micros() as u64;
         for node in self.placement.map().nodes().iter().map(|it| it.replica) {
             if !self.context.is_self(node) {
-                let (forwarder, request) = (Rc::clone(&self.forwarder), request.clone());
+                let forwarder = Rc::clone(&self.forwarder);
+                let request = request.clone();
                 drop(runtime::spawn(async move {
                     forwarder.forward(node, &request, deadline_us).await
                 }));

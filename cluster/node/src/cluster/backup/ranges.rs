@@ -72,7 +72,8 @@ impl BackupClient {
     }
 
     fn add_chain(&self, keyspace: KeyspaceId, open: Open) -> SnapshotBegun {
-        let (first, used_us) = (self.describe(&open[0].0, 0, 1), now().0);
+        let first = self.describe(&open[0].0, 0, 1);
+        let used_us = now().0;
         let name = format!("{TOKEN_PREFIX}{}", first.token);
         let chain = Chain {
             keyspace,

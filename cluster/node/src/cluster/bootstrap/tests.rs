@@ -48,8 +48,10 @@ fn join_as(cluster: &ClusterConfig, index: usize, replica: ReplicaId) -> Join {
 fn a_member_does_not_answer_while_it_reads_its_log() {
     runtime::block_on(async {
         let cluster = common::cluster(2, 1);
-        let (config, member) = (common::config(&cluster, 0), listen_as(&cluster, 1).await);
-        let (other, security) = (&cluster.members[1], Security::default());
+        let config = common::config(&cluster, 0);
+        let member = listen_as(&cluster, 1).await;
+        let other = &cluster.members[1];
+        let security = Security::default();
         let to = || Recipient { name: &other.name, responder: "", address: common::peer(other) };
         let query = || send_join(&config, &security, to(), join_as(&cluster, 0, ReplicaId(0)));
         assert_eq!(query().await, None);

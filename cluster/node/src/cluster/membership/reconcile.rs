@@ -24,7 +24,8 @@ impl Membership {
             return;
         }
         let next = {
-            let (map, current) = (self.placement.map(), group.core().configuration());
+            let map = self.placement.map();
+            let current = group.core().configuration();
             let wanted = &Configuration { voters: self.placement.wanted_voters(number) };
             if current == wanted || wanted.voters.is_empty() {
                 return;
@@ -87,14 +88,16 @@ mod tests {
 
     /// Returns the configurations on the way from `from` to `to` under the given leader.
     fn steps(from: &[u64], to: &[u64], leader: u64, removed: &[u64]) -> Vec<Vec<u64>> {
-        let (mut current, wanted) = (voters(from), voters(to));
+        let mut current = voters(from);
+        let wanted = voters(to);
         let mut steps = Vec::new();
         let availability = |voter: ReplicaId| match removed.contains(&voter.0) {
             true => Availability::Removed,
             false => Availability::Connected,
         };
         while let Some(next) = next_voters(&current, &wanted, ReplicaId(leader), availability) {
-            let (before, after) = (current.voters.len(), next.voters.len());
+            let before = current.voters.len();
+            let after = next.voters.len();
             assert_eq!(before.abs_diff(after), 1, "one voter at a time");
             steps.push(next.voters.iter().map(|voter| voter.0).collect());
             current = next;

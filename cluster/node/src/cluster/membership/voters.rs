@@ -29,7 +29,8 @@ impl Membership {
             *timers = None;
             return;
         }
-        let (map, now_us) = (self.placement.map(), now().0);
+        let map = self.placement.map();
+        let now_us = now().0;
         let members = map.nodes().iter().map(|node| node.replica);
         let has_learners = map.voters().voters.len() < members.len();
         self.groups.set_learners(PLACEMENT_GROUP, members.clone().filter(|_| has_learners));

@@ -104,7 +104,8 @@ fn apply<'a>(
 ) -> Result<Vec<Reply>, EvalError<'a>> {
     let extent = field::extent(operations);
     evaluation.check_size(extent)?;
-    let (string, windows) = (evaluation.open_string(key)?, field::windows(operations));
+    let string = evaluation.open_string(key)?;
+    let windows = field::windows(operations);
     let old = each(&windows, |window| string.read(window.clone()).map(Cow::into_owned))?;
     let mut new = old.clone();
     for (bytes, window) in new.iter_mut().zip(&windows) {
@@ -135,7 +136,8 @@ fn bit_count<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> Ev
         return Ok(Reply::Integer(0));
     }
     let bits = span.bits(string.size());
-    let (mut unknown, mut count) = (vec![bits.clone()], 0);
+    let mut unknown = vec![bits.clone()];
+    let mut count = 0;
     if let Some((known, one_count)) = string.known_ones(bits.start.div_ceil(8)..bits.end / 8)? {
         (unknown, count) = (vec![bits.start..8 * known.start, 8 * known.end..bits.end], one_count);
     }
@@ -159,7 +161,8 @@ fn bit_pos<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> Eval
         return Ok(Reply::Integer(-bit));
     }
     let bits = span.bits(string.size());
-    let (mut start, mut searched_count) = (bits.start, 0);
+    let mut start = bits.start;
+    let mut searched_count = 0;
     loop {
         start = start.max(8 * string.skip_to(start / 8, bit == 1)?);
         if bits.end <= start {

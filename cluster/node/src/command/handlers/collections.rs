@@ -108,7 +108,8 @@ impl End {
 
     /// Converts ranks that count from this end.
     pub(super) fn ranks(self, ranks: Range<usize>, len: usize) -> Range<usize> {
-        let (start, end) = (ranks.start.min(len), ranks.end.min(len));
+        let start = ranks.start.min(len);
+        let end = ranks.end.min(len);
         if self == End::First { start..end } else { len - end..len - start }
     }
 
@@ -209,7 +210,8 @@ pub(super) fn pop_many<'a>(
 ) -> EvalResult<'a> {
     let key_count = at_least(arguments, index, 1, "ERR numkeys should be greater than 0")?;
     let at = index + 1 + key_count;
-    let (end, mut count) = (End::parse(arguments, at, kind)?, 1);
+    let end = End::parse(arguments, at, kind)?;
+    let mut count = 1;
     if at + 1 < arguments.count() {
         keyword(arguments, at + 1, &["count"])?;
         count = at_least(arguments, at + 2, 1, "ERR count should be greater than 0")?;

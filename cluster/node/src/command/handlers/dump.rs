@@ -84,7 +84,8 @@ pub(super) fn write_elements(
 fn dump_stream(stream: &mut Collection<'_, '_>) -> Result<DumpWriter> {
     // This asks for all chunks of the groups at once.
     stream.export(stream.len()..stream.item_count())?;
-    let (entries, mut writer) = (entries(stream, 0..stream.len())?, stream_writer(stream)?);
+    let entries = entries(stream, 0..stream.len())?;
+    let mut writer = stream_writer(stream)?;
     write_stream_end(writer.entries(&entries), stream).map(|()| writer)
 }
 
@@ -105,13 +106,15 @@ pub(super) fn write_stream_end(
     writer: &mut DumpWriter,
     stream: &mut Collection<'_, '_>,
 ) -> Result<()> {
-    let (state, groups) = (stream.state(), stream.groups()?);
+    let state = stream.state();
+    let groups = stream.groups()?;
     let first = if stream.len() == 0 { Id::MIN } else { stream.id_at(0)? };
     writer.count(stream.len()).id(id(state.last_id)).id(id(first)).id(id(state.max_deleted_id));
     writer.number(state.added_count).count(groups.len());
     for group in &groups {
         let ranks = stream.pending_ranks(group, None, Id::MIN..=Id::MAX)?;
-        let (mut pending, consumers) = (stream.pending_at(group, ranks)?, stream.consumers(group)?);
+        let mut pending = stream.pending_at(group, ranks)?;
+        let consumers = stream.consumers(group)?;
         writer
             .string(&group.name)
             .id(id(group.last_id))
@@ -145,7 +148,8 @@ pub(super) fn check_target<'a>(
     evaluation: &mut Evaluation<'_, 'a>,
     arguments: List<'a>,
 ) -> Result<u64> {
-    let (key, [replaces, is_absolute]) = (argument(arguments, 0)?, parse_options(arguments)?);
+    let key = argument(arguments, 0)?;
+    let [replaces, is_absolute] = parse_options(arguments)?;
     if evaluation.lookup(key).is_some() && !replaces {
         return Err(rejected("BUSYKEY Target key name already exists."));
     }
@@ -157,7 +161,8 @@ pub(super) fn check_target<'a>(
 }
 
 fn restore<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalResult<'a> {
-    let (key, expires_at_ms) = (argument(arguments, 0)?, check_target(evaluation, arguments)?);
+    let key = argument(arguments, 0)?;
+    let expires_at_ms = check_target(evaluation, arguments)?;
     let Decoded { string, collection, .. } =
         Decoded::whole(argument(arguments, 2)?, evaluation.now_ms)?;
     let is_live = expires_at_ms == 0 || evaluation.now_ms < expires_at_ms;
@@ -165,7 +170,8 @@ fn restore<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> Eval
         evaluation.check_size(string.len())?;
         return evaluation.put(key, string, expires_at_ms).map(|()| Reply::OK);
     };
-    let (mut new, mut all) = (evaluation.create(key, kind), builder.into_elements());
+    let mut new = evaluation.create(key, kind);
+    let mut all = builder.into_elements();
     new.put_all(all.len(), |at| (&all[at].0.name, &all[at].0.value, all[at].0.score))?;
     if new.item_count() + usize::from(kind == Kind::Stream) != all.len() {
         return Err(bad_data("an element occurs twice"));
@@ -180,7 +186,9 @@ fn restore<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> Eval
 
 /// Returns whether `REPLACE` and `ABSTTL` are given. The options for eviction have no effect.
 fn parse_options(arguments: List<'_>) -> Result<[bool; 2]> {
-    let (mut flags, mut usage, mut at) = ([false; 2], None, 3);
+    let mut flags = [false; 2];
+    let mut usage = None;
+    let mut at = 3;
     while at < arguments.count() {
         match keyword(arguments, at, &["replace", "absttl", "idletime", "freq"])? {
             flag @ ("replace" | "absttl") => flags[usize::from(flag == "absttl")] = true,

@@ -84,13 +84,15 @@ fn set_ex<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalR
     let now_ms = evaluation.field_time_ms(key);
     let options = Options::read(arguments, SET_OPTIONS)?;
     let pairs = items_at(arguments, options.end, 2)?;
-    let (mut hash, fields) = (evaluation.open(key, Hash)?, || pairs.iter().step_by(2));
+    let mut hash = evaluation.open(key, Hash)?;
+    let fields = || pairs.iter().step_by(2);
     if let Some(condition) = options.key_condition
         && (hash.unexpired_len()? == 0) != (condition == "nx")
     {
         return Ok(Reply::Integer(0));
     }
-    let (at_ms, mut old_times) = (options.at_ms("hsetex", arguments, now_ms)?, Vec::new());
+    let at_ms = options.at_ms("hsetex", arguments, now_ms)?;
+    let mut old_times = Vec::new();
     if options.field_condition.is_some() || options.ttl == Some("keepttl") {
         old_times = each(fields(), |field| hash.field_expiry(field))?;
     }

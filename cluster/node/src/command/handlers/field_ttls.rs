@@ -122,7 +122,8 @@ fn edit<'a>(
     events: Events,
     decide: impl Fn(u64) -> (i64, Edit<u64>),
 ) -> EvalResult<'a> {
-    let (mut hash, mut replies) = (evaluation.open(key, Hash)?, vec![ABSENT; fields.count()]);
+    let mut hash = evaluation.open(key, Hash)?;
+    let mut replies = vec![ABSENT; fields.count()];
     hash.edit_ttls(fields, |index, old| {
         let (code, edit) = decide(old);
         replies[index] = Reply::Integer(code);
@@ -138,7 +139,8 @@ fn expiry<'a>(
 ) -> EvalResult<'a> {
     let fields = fields_at(arguments, 1)?;
     let key = argument(arguments, 0)?;
-    let (mut hash, now_ms) = (evaluation.open(key, Hash)?, evaluation.field_time_ms(key));
+    let mut hash = evaluation.open(key, Hash)?;
+    let now_ms = evaluation.field_time_ms(key);
     each(fields, |field| Ok(expiry_reply(hash.field_expiry(field)?, now_ms, time)))
         .map(Reply::Array)
 }

@@ -99,7 +99,8 @@ fn add<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalResu
         return Err(CommandError::Syntax.into());
     }
     let scores = each((0..rest.count()).step_by(3), |at| point_at(rest, at).map(Point::score))?;
-    let (mut set, mut count) = (evaluation.open(argument(arguments, 0)?, SortedSet)?, 0);
+    let mut set = evaluation.open(argument(arguments, 0)?, SortedSet)?;
+    let mut count = 0;
     set.edit(rest.iter().skip(2).step_by(3), |index, old| {
         if old.map_or(only_existing, |_| only_new) {
             return Ok(Edit::Keep);
@@ -160,8 +161,9 @@ fn search<'a>(
 
 impl<'a> Search<'a> {
     fn parse(arguments: List<'a>, form: Form, may_store: bool) -> Result<Search<'a>> {
-        let (mut it, mut at, has_area_options) =
-            (Search::default(), 1, matches!(form, Options | Stored));
+        let mut it = Search::default();
+        let mut at = 1;
+        let has_area_options = matches!(form, Options | Stored);
         match form {
             ByPoint => {
                 (it.point, it.area, at) =
@@ -257,7 +259,8 @@ impl<'a> Search<'a> {
         let pages = bounds.as_chunks().0.iter().flat_map(|&[start, end]| {
             (start..end).step_by(PAGE_LEN).map(move |it| it..end.min(it + PAGE_LEN))
         });
-        let (mut found, count) = (Vec::new(), self.count.unwrap_or(usize::MAX));
+        let mut found = Vec::new();
+        let count = self.count.unwrap_or(usize::MAX);
         let needed = if self.takes_any { count } else { usize::MAX };
         each(pages, |ranks| {
             let page = if found.len() < needed { set.read(ranks)? } else { Vec::new() };
@@ -310,8 +313,8 @@ fn circle_at(arguments: List<'_>, at: usize) -> Result<(Shape, f64)> {
 
 fn box_at(arguments: List<'_>, at: usize) -> Result<(Shape, f64)> {
     argument(arguments, at + 2)?;
-    let (width, height) =
-        (length_at(arguments, at, "width")?, length_at(arguments, at + 1, "height")?);
+    let width = length_at(arguments, at, "width")?;
+    let height = length_at(arguments, at + 1, "height")?;
     if width.min(height) < 0.0 {
         return Err(rejected("ERR height or width cannot be negative"));
     }

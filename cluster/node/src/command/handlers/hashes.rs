@@ -47,7 +47,8 @@ fn get_many<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> Eva
 
 pub(super) fn value_of(hash: &mut Collection<'_, '_>, field: &[u8]) -> Result<Reply> {
     let Some((value, _)) = hash.get(field)? else { return Ok(Reply::Null) };
-    let (size, reply) = (value.len(), Reply::bulk(value));
+    let size = value.len();
+    let reply = Reply::bulk(value);
     hash.charge(size).map(|()| reply)
 }
 
@@ -84,14 +85,15 @@ fn set<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>, name: &str)
 }
 
 fn set_if_absent<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalResult<'a> {
-    let (mut hash, field) =
-        (evaluation.open(argument(arguments, 0)?, Hash)?, argument(arguments, 1)?);
+    let mut hash = evaluation.open(argument(arguments, 0)?, Hash)?;
+    let field = argument(arguments, 1)?;
     let is_added = hash.get(field)?.is_none() && hash.put(field, argument(arguments, 2)?)?;
     evaluation.save(hash, &[Event::Hash("hset")]).map(|()| Reply::Integer(is_added.into()))
 }
 
 fn increment<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalResult<'a> {
-    let (field, delta) = (argument(arguments, 1)?, integer(arguments, 2)?);
+    let field = argument(arguments, 1)?;
+    let delta = integer(arguments, 2)?;
     let mut hash = evaluation.open(argument(arguments, 0)?, Hash)?;
     let old = hash.get(field)?.map_or(Some(0), |(value, _)| parse_integer(value));
     let old = old.ok_or_else(|| rejected("ERR hash value is not an integer"))?;
@@ -103,7 +105,8 @@ fn increment<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> Ev
 }
 
 fn increment_float<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalResult<'a> {
-    let (field, delta) = (argument(arguments, 1)?, argument(arguments, 2)?);
+    let field = argument(arguments, 1)?;
+    let delta = argument(arguments, 2)?;
     if parse_score(delta).ok_or(CommandError::NotFloat)?.is_infinite() {
         return Err(rejected("ERR value is NaN or Infinity"));
     }

@@ -62,7 +62,8 @@ const fn row(
 
 fn add<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalResult<'a> {
     let key = argument(arguments, 0)?;
-    let (mut registers, string) = (open(evaluation, key)?, evaluation.open_string(key)?);
+    let mut registers = open(evaluation, key)?;
+    let string = evaluation.open_string(key)?;
     let mut is_changed = !string.exists;
     for hash in arguments.skip(1).iter().map(murmur_64a) {
         let rank = (hash >> INDEX_BITS | 1 << RANK_BITS).trailing_zeros() as u8 + 1;
@@ -80,7 +81,8 @@ fn count<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalRe
 }
 
 fn merge<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalResult<'a> {
-    let (key, registers) = (argument(arguments, 0)?, union(evaluation, arguments)?);
+    let key = argument(arguments, 0)?;
+    let registers = union(evaluation, arguments)?;
     let expires_at_ms = evaluation.open_string(key)?.expires_at_ms;
     evaluation.put(key, registers.encode(), expires_at_ms).map(|()| Reply::OK)
 }
@@ -165,7 +167,8 @@ impl Registers {
                 Err(at) => all.insert(at, (index, rank)),
             },
             Registers::Dense(bytes) => {
-                let (at, shift) = (usize::from(index) * 6 / 8, usize::from(index) * 6 % 8);
+                let at = usize::from(index) * 6 / 8;
+                let shift = usize::from(index) * 6 % 8;
                 let word = u16::from_le_bytes([bytes[at], bytes[at + 1]]);
                 if u16::from(rank) <= word >> shift & 63 {
                     return false;
@@ -192,13 +195,17 @@ impl Registers {
 
     /// The improved raw estimator of O. Ertl, "New cardinality estimation algorithms for HyperLogLog sketches" (2017).
     fn estimate(&self) -> f64 {
-        let (mut counts, size) = ([0_u32; 64], REGISTER_COUNT as f64);
+        let mut counts = [0_u32; 64];
+        let size = REGISTER_COUNT as f64;
         self.for_each(|(_, rank)| counts[usize::from(rank) % 64] += 1);
         let empty = 1.0 - f64::from(counts[1..].iter().sum::<u32>()) / size;
         let unsaturated = 1.0 - f64::from(counts[RANK_BITS + 1]) / size;
         // Both series have converged after 64 terms.
-        let (mut sigma, mut power, mut tau, mut root, mut weight) =
-            (empty, empty, 1.0 - unsaturated, unsaturated, 1.0);
+        let mut sigma = empty;
+        let mut power = empty;
+        let mut tau = 1.0 - unsaturated;
+        let mut root = unsaturated;
+        let mut weight = 1.0;
         for _ in 0..64 {
             (power, root) = (power * power, root.sqrt());
             sigma += power * weight;
@@ -225,7 +232,8 @@ fn raise_all(registers: &mut [u8], other: &[u8]) {
         one & kept | other & (EVEN ^ kept)
     };
     for (own, other) in registers.as_chunks_mut().0.iter_mut().zip(other.as_chunks().0) {
-        let (one, other) = (word_of(own), word_of(other));
+        let one = word_of(own);
+        let other = word_of(other);
         let word = maxima(one, other) | maxima(one >> 6, other >> 6) << 6;
         let [bytes @ .., _, _] = word.to_le_bytes();
         *own = bytes;
@@ -233,7 +241,8 @@ fn raise_all(registers: &mut [u8], other: &[u8]) {
 }
 
 fn decode_runs(mut body: &[u8]) -> Option<Vec<Register>> {
-    let (mut all, mut next) = (Vec::with_capacity(body.len().min(REGISTER_COUNT)), 0);
+    let mut all = Vec::with_capacity(body.len().min(REGISTER_COUNT));
+    let mut next = 0;
     while let Some(&byte) = body.split_off_first() {
         let len = 1 + match byte >> 6 {
             0 => u16::from(byte),
@@ -250,7 +259,8 @@ fn decode_runs(mut body: &[u8]) -> Option<Vec<Register>> {
 
 /// Returns `None` if the dense form is needed.
 fn encode_runs(all: &[Register]) -> Option<Vec<u8>> {
-    let (mut bytes, mut next) = (Vec::with_capacity(2 * all.len() + 2), 0);
+    let mut bytes = Vec::with_capacity(2 * all.len() + 2);
+    let mut next = 0;
     let put_zeros = |count: u16, bytes: &mut Vec<u8>| match count {
         0 => (),
         1..=64 => bytes.push(count as u8 - 1),
@@ -268,8 +278,8 @@ fn encode_runs(all: &[Register]) -> Option<Vec<u8>> {
 
 /// A. Appleby's MurmurHash64A, with the seed that the representation prescribes.
 fn murmur_64a(bytes: &[u8]) -> u64 {
-    let (multiply, fold) =
-        (|it: u64| it.wrapping_mul(0xc6a4_a793_5bd1_e995), |it: u64| it ^ it >> 47);
+    let multiply = |it: u64| it.wrapping_mul(0xc6a4_a793_5bd1_e995);
+    let fold = |it: u64| it ^ it >> 47;
     let (words, tail) = bytes.as_chunks();
     let words = words.iter().map(|it| multiply(fold(multiply(u64::from_le_bytes(*it)))));
     let tail = tail.iter().rev().map(|it| u64::from(*it)).reduce(|word, byte| word << 8 | byte);

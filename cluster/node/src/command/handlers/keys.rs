@@ -102,7 +102,8 @@ fn expire<'a>(
     let key = argument(arguments, 0)?;
     let (deadline, condition) = options::expire(arguments, time)?;
     let Some(present) = evaluation.lookup(key) else { return Ok(Reply::Integer(0)) };
-    let (old, new) = (present.expires_at_ms, evaluation.at_ms(key, deadline));
+    let old = present.expires_at_ms;
+    let new = evaluation.at_ms(key, deadline);
     let allowed = match condition {
         None => true,
         Some(ExpireCondition::Absent) => old == 0,
@@ -157,7 +158,8 @@ fn type_of<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> Eval
 }
 
 fn rename<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalResult<'a> {
-    let (from, to) = (argument(arguments, 0)?, argument(arguments, 1)?);
+    let from = argument(arguments, 0)?;
+    let to = argument(arguments, 1)?;
     evaluation.lookup(from).ok_or_else(|| rejected("ERR no such key"))?;
     if from != to {
         move_to(evaluation, from, to)?;
@@ -166,7 +168,8 @@ fn rename<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalR
 }
 
 fn rename_nx<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalResult<'a> {
-    let (from, to) = (argument(arguments, 0)?, argument(arguments, 1)?);
+    let from = argument(arguments, 0)?;
+    let to = argument(arguments, 1)?;
     evaluation.lookup(from).ok_or_else(|| rejected("ERR no such key"))?;
     if evaluation.lookup(to).is_some() {
         return Ok(Reply::Integer(0));
@@ -176,7 +179,8 @@ fn rename_nx<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> Ev
 }
 
 fn copy<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalResult<'a> {
-    let (from, to) = (argument(arguments, 0)?, argument(arguments, 1)?);
+    let from = argument(arguments, 0)?;
+    let to = argument(arguments, 1)?;
     let (replace, _) = options::copy(arguments)?;
     if from == to {
         return Err(rejected("ERR source and destination objects are the same"));
@@ -222,7 +226,8 @@ fn memory_usage<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) ->
 fn encoding<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalResult<'a> {
     let key = argument(arguments, 1)?;
     let Some(found) = evaluation.lookup(key) else { return Ok(Reply::Null) };
-    let (size, value_type) = (found.size(), found.value_type);
+    let size = found.size();
+    let value_type = found.value_type;
     if let Some(kind) = Kind::of(value_type) {
         return Ok(Reply::text(match kind {
             Kind::Stream => "stream",

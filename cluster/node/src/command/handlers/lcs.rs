@@ -29,7 +29,9 @@ fn lcs<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalResu
     if keys.iter().any(|key| evaluation.lookup(key).is_some_and(|it| !it.is_string())) {
         return Err(rejected("ERR The specified keys must contain string values"));
     }
-    let (mut options, mut len_min, mut at) = (Vec::new(), 0, 2);
+    let mut options = Vec::new();
+    let mut len_min = 0;
+    let mut at = 2;
     while at < arguments.count() {
         match keyword(arguments, at, &["len", "idx", "withmatchlen", "minmatchlen"])? {
             "minmatchlen" => (len_min, at) = (integer(arguments, at + 1)?, at + 1),
@@ -78,16 +80,19 @@ fn lcs<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalResu
 fn matching_positions(first: &[u8], second: &[u8]) -> Vec<[usize; 2]> {
     // One bit for each pair of prefixes says that dropping the last byte of `first` is better.
     let mut drops_first = vec![0_u8; (first.len() * second.len()).div_ceil(8)];
-    let (mut lens, mut cell) = (vec![0_u16; second.len()], 0);
+    let mut lens = vec![0_u16; second.len()];
+    let mut cell = 0;
     for byte in first {
-        let (mut diagonal, mut left) = (0, 0);
+        let mut diagonal = 0;
+        let mut left = 0;
         for (above, other) in lens.iter_mut().zip(second) {
             drops_first[cell / 8] |= u8::from(left < *above) << (cell % 8);
             left = left.max(*above).max(diagonal + u16::from(byte == other));
             (diagonal, cell) = (std::mem::replace(above, left), cell + 1);
         }
     }
-    let (mut ends, mut pairs) = ([first.len(), second.len()], Vec::new());
+    let mut ends = [first.len(), second.len()];
+    let mut pairs = Vec::new();
     while let [Some(row), Some(column)] = ends.map(|end| end.checked_sub(1)) {
         let cell = row * second.len() + column;
         if first[row] == second[column] {

@@ -156,13 +156,15 @@ fn set<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalResu
 }
 
 fn range<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalResult<'a> {
-    let (start, end) = (integer(arguments, 1)?, integer(arguments, 2)?);
+    let start = integer(arguments, 1)?;
+    let end = integer(arguments, 2)?;
     let mut list = evaluation.open(argument(arguments, 0)?, LIST)?;
     Ok(Reply::Array(names(list.read(ranks_between(start, end, list.len()))?)))
 }
 
 fn trim<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalResult<'a> {
-    let (start, end) = (integer(arguments, 1)?, integer(arguments, 2)?);
+    let start = integer(arguments, 1)?;
+    let end = integer(arguments, 2)?;
     let mut list = evaluation.open(argument(arguments, 0)?, LIST)?;
     let kept =
         Some(ranks_between(start, end, list.len())).filter(|it| !it.is_empty()).unwrap_or(0..0);
@@ -198,7 +200,9 @@ fn remove<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalR
 }
 
 fn position<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalResult<'a> {
-    let (mut rank, mut count, mut examined_max) = (1, None, 0);
+    let mut rank = 1;
+    let mut count = None;
+    let mut examined_max = 0;
     for at in (2..arguments.count()).step_by(2) {
         match keyword(arguments, at, &["rank", "count", "maxlen"])? {
             "rank" => rank = symmetric(arguments, at + 1)?,
@@ -212,7 +216,8 @@ fn position<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> Eva
             ));
         }
     }
-    let (mut list, (end, rank)) = (evaluation.open(argument(arguments, 0)?, LIST)?, directed(rank));
+    let mut list = evaluation.open(argument(arguments, 0)?, LIST)?;
+    let (end, rank) = directed(rank);
     let wanted = count.map_or(1, unlimited_if_zero).saturating_add(rank - 1);
     let found =
         search(&mut list, argument(arguments, 1)?, end, wanted, unlimited_if_zero(examined_max))?;
@@ -233,7 +238,8 @@ fn search(
     count: usize,
     examined_max: usize,
 ) -> Result<Vec<usize>> {
-    let (mut found, mut examined) = (Vec::new(), 0);
+    let mut found = Vec::new();
+    let mut examined = 0;
     while found.len() < count && examined < list.len().min(examined_max) {
         let next = examined_max.min(2 * examined + 8);
         found.extend(end.order(list.positions(end.ranks(examined..next, list.len()), element)?));

@@ -61,7 +61,8 @@ pub(crate) fn parse_fixed(text: &str) -> Option<i128> {
 
 pub(crate) fn fixed_to_string(number: i128) -> String {
     let sign = if number < 0 { "-" } else { "" };
-    let (whole, fraction) = ((number / ONE).unsigned_abs(), (number % ONE).unsigned_abs());
+    let whole = (number / ONE).unsigned_abs();
+    let fraction = (number % ONE).unsigned_abs();
     let text = format!("{sign}{whole}.{fraction:0PLACES$}");
     text.trim_end_matches('0').trim_end_matches('.').to_string()
 }

@@ -111,8 +111,8 @@ impl Decoded<'_> {
     fn visit(&mut self, event: rdb::Event, now_ms: u64) -> Result<()> {
         match event {
             rdb::Event::Begin(_, kind) => {
-                let (kind, key) =
-                    (KINDS.into_iter().find(|it| it.1 == kind), self.key.unwrap_or_default());
+                let kind = KINDS.into_iter().find(|it| it.1 == kind);
+                let key = self.key.unwrap_or_default();
                 self.collection = kind
                     .and_then(|(it, _)| Some((it, PartBuilder::new(key, it.name(), 0, false)?)));
                 Ok(())

@@ -106,7 +106,8 @@ impl Head {
 impl Parts {
     /// Returns `None` unless the entry is the root of a collection.
     pub fn of(entry: &Entry<'_>, value_type: ValueType) -> Option<Parts> {
-        let (value, kind) = (Loaded::new(entry, value_type), Kind::of(value_type)?);
+        let value = Loaded::new(entry, value_type);
+        let kind = Kind::of(value_type)?;
         let len = Evaluation::new(&value, 0).open(entry.key, kind).ok()?.item_count();
         let head = Head { key: value.key.clone(), kind, expires_at_ms: entry.expires_at_ms };
         Some(Parts { head, value, rest: 0..len })
@@ -119,14 +120,16 @@ impl Parts {
 
     /// Returns the next command, or `None` if a chunk is missing or malformed.
     pub fn next(&mut self, if_absent: bool, read_chunk: &ReadChunk<'_>) -> Option<OwnedCommand> {
-        let (elements, rest) = (self.read(read_chunk)?, self.rest.clone());
+        let elements = self.read(read_chunk)?;
+        let rest = self.rest.clone();
         self.value.chunks.clear();
         self.rest.start += elements.len() - usize::from(self.head.kind == Kind::Stream);
         Some(self.head.part(rest, if_absent, elements))
     }
 
     fn read(&mut self, read_chunk: &ReadChunk<'_>) -> Option<Vec<Expiring>> {
-        let (key, mut count) = (self.value.key.clone(), self.rest.len().min(PART_LEN_MAX));
+        let key = self.value.key.clone();
+        let mut count = self.rest.len().min(PART_LEN_MAX);
         loop {
             let mut collection = Evaluation::new(&self.value, 0).open(&key, self.head.kind).ok()?;
             let ranks = self.rest.start..self.rest.start + count;
@@ -155,7 +158,8 @@ impl Parts {
 pub fn large_string(root: &Entry<'_>, read_chunk: &ReadChunk<'_>) -> Option<Vec<u8>> {
     let mut value = Loaded::new(root, large_string::VALUE_TYPE);
     // The pages that stay zero take no memory.
-    let (mut bytes, mut start) = (vec![0; large_string::size_in(root.value)?], 0);
+    let mut bytes = vec![0; large_string::size_in(root.value)?];
+    let mut start = 0;
     while start < bytes.len() {
         let read = Evaluation::new(&value, 0).open_string(root.key).and_then(|string| {
             let offset = string.skip_to(start, true)?;
@@ -282,11 +286,13 @@ fn restore_part<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) ->
     }
     let has_ttls = keyword(arguments, 1, &[HASH_WITH_TTLS]).is_ok();
     let name = if has_ttls { "hash" } else { keyword(arguments, 1, &Kind::ALL.map(Kind::name))? };
-    let (kind, part) = (Kind::named(name).ok_or(CommandError::Syntax)?, Part::of(arguments)?);
+    let kind = Kind::named(name).ok_or(CommandError::Syntax)?;
+    let part = Part::of(arguments)?;
     let has_pairs = matches!(kind, Kind::Hash | Kind::SortedSet | Kind::Stream);
     let indexes =
         (6..arguments.count()).step_by(1 + usize::from(has_pairs) + usize::from(has_ttls));
-    let (key, end) = (part.key, part.offset + indexes.len() - usize::from(kind == Kind::Stream));
+    let key = part.key;
+    let end = part.offset + indexes.len() - usize::from(kind == Kind::Stream);
     if part.keeps_old_value(evaluation) {
         return Ok(Reply::Null);
     }

@@ -30,7 +30,10 @@ pub(super) fn scan<'a>(
     let cursor = std::str::from_utf8(argument(arguments, 1)?).ok().and_then(|it| it.parse().ok());
     let cursor: u64 = cursor.ok_or_else(|| rejected("ERR invalid cursor"))?;
     let mut collection = evaluation.open(argument(arguments, 0)?, kind)?;
-    let (mut pattern, mut count, mut has_values, mut at) = (None, 10, true, 2);
+    let mut pattern = None;
+    let mut count = 10;
+    let mut has_values = true;
+    let mut at = 2;
     while at < arguments.count() && collection.len() != 0 {
         match keyword(arguments, at, &["match", "count", "novalues"])? {
             "novalues" if kind == Kind::Hash => (has_values, at) = (false, at - 1),
@@ -70,8 +73,8 @@ pub(super) fn random<'a>(
     kind: Kind,
 ) -> EvalResult<'a> {
     at_most(arguments, if kind == Kind::Set { 2 } else { usize::MAX })?;
-    let (count, has_pairs) =
-        (arguments.get(1).map(|_| symmetric(arguments, 1)).transpose()?, 2 < arguments.count());
+    let count = arguments.get(1).map(|_| symmetric(arguments, 1)).transpose()?;
+    let has_pairs = 2 < arguments.count();
     if has_pairs {
         keyword(arguments, 2, &[if kind == Kind::Hash { "withvalues" } else { "withscores" }])?;
         at_most(arguments, 3)?;
@@ -91,8 +94,9 @@ pub(super) fn draw(
     count: i64,
     seed: u64,
 ) -> Result<Vec<Element>> {
-    let (len, live, wanted) =
-        (collection.len(), collection.unexpired_len()?, count.unsigned_abs() as usize);
+    let len = collection.len();
+    let live = collection.unexpired_len()?;
+    let wanted = count.unsigned_abs() as usize;
     // Ranks count expired fields. Drawing more than are wanted is cheaper than purging many.
     let attempts = wanted.saturating_add(8).saturating_mul(2 * len) / live.max(1);
     if attempts < len - live {
@@ -116,10 +120,8 @@ fn draw_stored(collection: &mut Collection<'_, '_>, count: i64, seed: u64) -> Re
     // The positions that a Fisher-Yates shuffle has changed.
     let mut swapped = BTreeMap::new();
     each(0..count.unsigned_abs() as usize, |index| {
-        let (first, random) = (
-            if count < 0 { 0 } else { index },
-            digest(digest(0, &seed.to_le_bytes()), &(index as u64).to_le_bytes()),
-        );
+        let first = if count < 0 { 0 } else { index };
+        let random = digest(digest(0, &seed.to_le_bytes()), &(index as u64).to_le_bytes());
         let mut rank = first + ((u128::from(random) * (len - first) as u128) >> u64::BITS) as usize;
         if 0 < count {
             rank =

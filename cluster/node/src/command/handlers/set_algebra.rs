@@ -55,7 +55,9 @@ pub(super) fn combine(
 /// Counts the members of an intersection, up to `limit` unless that is 0.
 pub(super) fn count_common(operands: &mut [Operand<'_, '_>], limit: usize) -> Result<usize> {
     operands.sort_by_key(|(set, _)| set.len());
-    let (len, mut count, mut examined) = (operands[0].0.len(), 0, 0);
+    let len = operands[0].0.len();
+    let mut count = 0;
+    let mut examined = 0;
     let limit = if limit == 0 { len } else { limit.min(len) };
     while count < limit && examined < len {
         let members = operands[0].0.read(examined..len.min(2 * examined + limit))?;

@@ -53,8 +53,8 @@ fn contains_many<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -
 }
 
 fn move_member<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalResult<'a> {
-    let (mut source, member) =
-        (evaluation.open(argument(arguments, 0)?, Set)?, argument(arguments, 2)?);
+    let mut source = evaluation.open(argument(arguments, 0)?, Set)?;
+    let member = argument(arguments, 2)?;
     if source.len() == 0 || arguments.get(0) == arguments.get(1) {
         return Ok(Reply::Integer(source.get(member)?.is_some().into()));
     }
@@ -68,7 +68,8 @@ fn move_member<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> 
 }
 
 fn pop<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalResult<'a> {
-    let (count, seed) = (pop_count(arguments)?, evaluation.view.random_seed());
+    let count = pop_count(arguments)?;
+    let seed = evaluation.view.random_seed();
     let mut set = evaluation.open(argument(arguments, 0)?, Set)?;
     let members = draw(&mut set, count.unwrap_or(1) as i64, seed)?;
     match members.len() == set.len() {
@@ -101,8 +102,8 @@ fn intersection_len<'a>(
     evaluation: &mut Evaluation<'_, 'a>,
     arguments: List<'a>,
 ) -> EvalResult<'a> {
-    let (key_count, mut limit) =
-        (at_least(arguments, 0, 1, "ERR numkeys should be greater than 0")?, 0);
+    let key_count = at_least(arguments, 0, 1, "ERR numkeys should be greater than 0")?;
+    let mut limit = 0;
     if arguments.count() <= key_count {
         return Err(rejected("ERR Number of keys can't be greater than number of args"));
     }

@@ -46,7 +46,8 @@ impl Options<'_> {
         arguments: List<'_>,
         may_store: bool,
     ) -> Result<Options<'_>, CommandError> {
-        let (mut it, mut at) = (Options { limit: (0, -1), ..Options::default() }, 1);
+        let mut it = Options { limit: (0, -1), ..Options::default() };
+        let mut at = 1;
         while at < arguments.count() {
             match keyword(arguments, at, &["asc", "desc", "alpha", "limit", "store", "by", "get"])?
             {
@@ -97,7 +98,8 @@ impl Options<'_> {
     }
 
     fn ranks(&self, len: usize) -> std::ops::Range<usize> {
-        let (start, count) = (self.limit.0.max(0) as usize, self.limit.1.try_into().unwrap_or(len));
+        let start = self.limit.0.max(0) as usize;
+        let count = self.limit.1.try_into().unwrap_or(len);
         self.end().ranks(start..start.saturating_add(count), len)
     }
 
@@ -120,7 +122,8 @@ fn sort<'a>(
     arguments: List<'a>,
     may_store: bool,
 ) -> EvalResult<'a> {
-    let (key, mut options) = (argument(arguments, 0)?, Options::parse(arguments, may_store)?);
+    let key = argument(arguments, 0)?;
+    let mut options = Options::parse(arguments, may_store)?;
     if options.has_patterns() && ARGUMENT_COUNT_MAX < arguments.count() {
         return Err(rejected(format!(
             "ERR SORT with patterns takes at most {ARGUMENT_COUNT_MAX} arguments"

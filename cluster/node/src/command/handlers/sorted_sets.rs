@@ -77,7 +77,8 @@ struct AddOptions {
 impl AddOptions {
     /// Also returns the index of the first score.
     fn parse(arguments: List<'_>, increments: bool) -> Result<(AddOptions, usize)> {
-        let (mut it, mut first) = (AddOptions { increments, ..AddOptions::default() }, 1);
+        let mut it = AddOptions { increments, ..AddOptions::default() };
+        let mut first = 1;
         while let Ok(option) = keyword(arguments, first, &["nx", "xx", "gt", "lt", "ch", "incr"]) {
             match option {
                 "nx" => it.only_new = true,
@@ -172,8 +173,8 @@ fn rank<'a>(
         3 => keyword(arguments, 2, &["withscore"]).map(|_| true)?,
         _ => return Err(CommandError::ArgumentCount { name: command.into() }.into()),
     };
-    let (mut set, name) =
-        (evaluation.open(argument(arguments, 0)?, SortedSet)?, argument(arguments, 1)?);
+    let mut set = evaluation.open(argument(arguments, 0)?, SortedSet)?;
+    let name = argument(arguments, 1)?;
     let Some(score) = set.score(name)? else {
         return Ok(if has_score { Reply::NullArray } else { Reply::Null });
     };

@@ -115,7 +115,8 @@ fn delete<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalR
 
 fn range<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>, end: End) -> EvalResult<'a> {
     let bounds = end.order(vec![argument(arguments, 1)?, argument(arguments, 2)?]);
-    let (ids, count) = (parse_interval(bounds[0], bounds[1])?, range_count(arguments)?);
+    let ids = parse_interval(bounds[0], bounds[1])?;
+    let count = range_count(arguments)?;
     let mut stream = evaluation.open(argument(arguments, 0)?, Stream)?;
     if stream.key_exists && count == 0 {
         return Ok(Reply::NullArray);
@@ -135,8 +136,9 @@ fn range_count(arguments: List<'_>) -> Result<usize, CommandError> {
 fn set_id<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalResult<'a> {
     let smaller =
         |than| Err(rejected(format!("ERR The ID specified in XSETID is smaller than {than}")));
-    let (id, mut added_count, mut max_deleted_id) =
-        (parse_id(argument(arguments, 1)?)?, None, Id::MIN);
+    let id = parse_id(argument(arguments, 1)?)?;
+    let mut added_count = None;
+    let mut max_deleted_id = Id::MIN;
     for at in (2..arguments.count()).step_by(2) {
         if keyword(arguments, at, &["entriesadded", "maxdeletedid"])? == "entriesadded" {
             let count = u64::try_from(integer(arguments, at + 1)?);

@@ -220,7 +220,8 @@ fn is_equal<'a>(string: &StringValue<'_, 'a>, expected: &[u8]) -> Result<bool, E
 }
 
 fn set_nx<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalResult<'a> {
-    let (key, value) = (argument(arguments, 0)?, argument(arguments, 1)?);
+    let key = argument(arguments, 0)?;
+    let value = argument(arguments, 1)?;
     let absent = evaluation.lookup(key).is_none();
     if absent {
         evaluation.put(key, value, evaluation.default_expiry(key))?;
@@ -238,7 +239,8 @@ fn get_del<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> Eval
 }
 
 fn get_ex<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalResult<'a> {
-    let (key, expiry) = (argument(arguments, 0)?, options::get_ex(arguments)?);
+    let key = argument(arguments, 0)?;
+    let expiry = options::get_ex(arguments)?;
     let string = evaluation.open_string(key)?;
     let reply = bulk_or_null(&string)?;
     let expires_at_ms = match expiry {
@@ -256,7 +258,8 @@ fn get_ex<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalR
 }
 
 fn append<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalResult<'a> {
-    let (key, value) = (argument(arguments, 0)?, argument(arguments, 1)?);
+    let key = argument(arguments, 0)?;
+    let value = argument(arguments, 1)?;
     let string = evaluation.open_string(key)?;
     let end = string.size();
     string.write(evaluation, &[(end, value)]).map(count_reply)
@@ -278,7 +281,8 @@ fn get_range<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> Ev
 }
 
 fn set_range<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalResult<'a> {
-    let (offset, value) = (options::offset(arguments)? as usize, argument(arguments, 2)?);
+    let offset = options::offset(arguments)? as usize;
+    let value = argument(arguments, 2)?;
     if value.is_empty() {
         return str_len(evaluation, arguments); // An empty value writes nothing, not even padding.
     }
@@ -304,7 +308,8 @@ fn incr_by<'a>(
 }
 
 fn incr_by_float<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalResult<'a> {
-    let (key, delta) = (argument(arguments, 0)?, argument(arguments, 1)?);
+    let key = argument(arguments, 0)?;
+    let delta = argument(arguments, 1)?;
     let string = evaluation.open_string(key)?;
     let old = if string.exists { string.all()? } else { b"0".into() };
     let new = number::add_float(&old, delta).map_err(rejected)?;

@@ -87,7 +87,8 @@ const fn row(name: &'static str, arity: i8, flags: u16, handler: Handler) -> Dat
 fn dump_page<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalResult<'a> {
     let key = argument(arguments, 0)?;
     let number = |index| at_least(arguments, index, 0, "ERR invalid page");
-    let (start, count) = (number(1)?, number(2)?);
+    let start = number(1)?;
+    let count = number(2)?;
     let Some(found) = evaluation.lookup(key) else { return Ok(Reply::Null) };
     let is_whole = |size: usize| start == 0 && size <= batch_limit(STRING_SIZE_MAX, "dump-size");
     let (writer, count, next) =
@@ -97,10 +98,8 @@ fn dump_page<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> Ev
                 if is_whole(string.size()) {
                     return dump::dump(evaluation, arguments);
                 }
-                let (bytes, mut writer) = (
-                    string.read(start..start + STRING_PAGE_SIZE)?,
-                    DumpWriter::new(rdb::Kind::String, false),
-                );
+                let bytes = string.read(start..start + STRING_PAGE_SIZE)?;
+                let mut writer = DumpWriter::new(rdb::Kind::String, false);
                 writer.compressed(&bytes);
                 (writer, bytes.len(), Some(start + bytes.len()).filter(|end| *end < string.size()))
             }
@@ -118,7 +117,8 @@ fn dump_page<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> Ev
     let Seen::Present { version, value, .. } = evaluation.view.get(key) else {
         unreachable!("the key's value was loaded");
     };
-    let (stamp, piece) = (digest(version, value), writer.into_piece().into());
+    let stamp = digest(version, value);
+    let piece = writer.into_piece().into();
     let page = Page { stamp, piece, count: count as u64, next: next.unwrap_or(0) as u64 };
     Ok(Reply::Array(vec![Reply::Bulk(page.encode_to_vec().into())]))
 }
@@ -136,8 +136,8 @@ fn elements_page(
     if kind != rdb::Kind::Stream {
         let elements =
             collection.read(ranks.clone()).and_then(|all| collection.without_expired(all))?;
-        let (elements, has_times) =
-            (collection.with_expiries(elements)?, collection.earliest_expiry() != 0);
+        let elements = collection.with_expiries(elements)?;
+        let has_times = collection.earliest_expiry() != 0;
         let mut writer = DumpWriter::new(kind, has_times);
         dump::write_elements(&mut writer, kind, has_times, &elements);
         return Ok((writer, elements.len(), Some(ranks.end).filter(|end| *end < len)));
@@ -152,7 +152,8 @@ fn elements_page(
 }
 
 fn dump_copy<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalResult<'a> {
-    let (key, transfer) = (argument(arguments, 0)?, argument(arguments, 1)?);
+    let key = argument(arguments, 0)?;
+    let transfer = argument(arguments, 1)?;
     let Some(found) = evaluation.lookup(key) else { return Ok(Reply::Integer(0)) };
     let expires_at_ms = evaluation.now_ms + TRANSFER_TTL_MS;
     copy_value(evaluation, [key, transfer], &LiveKey { expires_at_ms, ..found }, false)?;
@@ -160,8 +161,9 @@ fn dump_copy<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> Ev
 }
 
 fn restore_from<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalResult<'a> {
-    let (transfer, key, stage) =
-        (argument(arguments, 0)?, argument(arguments, 1)?, argument(arguments, 3)?);
+    let transfer = argument(arguments, 0)?;
+    let key = argument(arguments, 1)?;
+    let stage = argument(arguments, 3)?;
     let expires_at_ms = dump::check_target(evaluation, arguments.skip(1))?;
     match stage {
         CHECK_ONLY => (),

@@ -71,7 +71,8 @@ impl Script {
         });
         let all = listed.iter().take(count.saturating_add(1)).chain(written.map(|(key, _)| key));
         let all = all.map(|key| (scan::hash(key), key.clone())).filter(|it| scan.cursor <= it.0);
-        let (mut all, mut page) = (BTreeSet::from_iter(all).into_iter(), Vec::new());
+        let mut all = BTreeSet::from_iter(all).into_iter();
+        let mut page = Vec::new();
         for (_, key) in all.by_ref().take(count) {
             if exists(buffer, &key, scan.kind)? {
                 page.push(key);

@@ -14,7 +14,8 @@ use crate::types::collection::Collection;
 type Call<'f> = dyn FnMut(&[&[u8]]) -> Result<Reply, Reply> + 'f;
 
 pub(super) fn run(command: &Invocation<'_>, call: &mut Call<'_>) -> Result<Reply, Reply> {
-    let (key, arguments) = (command.keys().next().unwrap_or_default(), command.arguments.skip(1));
+    let key = command.keys().next().unwrap_or_default();
+    let arguments = command.arguments.skip(1);
     let options =
         Options::parse(arguments, true).map_err(|error| Reply::error(error.to_string()))?;
     let [offset, count] = [options.limit.0, options.limit.1].map(|it| it.to_string().into_bytes());
@@ -32,8 +33,8 @@ pub(super) fn run(command: &Invocation<'_>, call: &mut Call<'_>) -> Result<Reply
             options.order(weighted.collect::<Result<_, Reply>>()?, |it| (it.0.as_deref(), &it.1));
         names = sorted.map_err(Reply::error)?.into_iter().map(|it| it.1).collect();
     }
-    let (patterns, mut values) =
-        (if options.gets.is_empty() { &[&b"#"[..]][..] } else { &options.gets }, Vec::new());
+    let patterns = if options.gets.is_empty() { &[&b"#"[..]][..] } else { &options.gets };
+    let mut values = Vec::new();
     if REPLY_SIZE_MAX / VALUE_FRAMING_SIZE < names.len() * patterns.len() {
         return Err(reply_too_large());
     }

@@ -64,7 +64,8 @@ fn list(
     buffer: &mut Buffer<'_>,
     pattern: &[u8],
 ) -> Result<Vec<Bytes>, Reply> {
-    let (changed, mut keys) = (changed_keys(stored, buffer)?, Vec::new());
+    let changed = changed_keys(stored, buffer)?;
+    let mut keys = Vec::new();
     if !buffer.effects.is_flushed {
         buffer.usage.add_elements(stored.count() * long_work::ITEM_SIZE)?;
         keys = stored.matching(pattern)?;
@@ -102,7 +103,8 @@ fn changed_keys(
     stored: &dyn StoredKeys,
     buffer: &mut Buffer<'_>,
 ) -> Result<BTreeMap<Bytes, bool>, Reply> {
-    let (now_ms, mut changed) = (buffer.environment.now_ms, BTreeMap::new());
+    let now_ms = buffer.environment.now_ms;
+    let mut changed = BTreeMap::new();
     // As reads, these become conditions of the entry.
     for key in stored.unapplied().into_iter().filter(|key| !is_hidden(key)) {
         if !PlantedBug::FlushMissesUnapplied.is_planted() {

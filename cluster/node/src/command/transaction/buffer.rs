@@ -165,8 +165,8 @@ impl<'a> Buffer<'a> {
         command: &Invocation<'_>,
         words: &[Bytes],
     ) -> Result<Reply, Reply> {
-        let ((reply, is_known), name) =
-            (self.execute(command, &Bytes::copy_from_slice)?, command.row.spec().name);
+        let (reply, is_known) = self.execute(command, &Bytes::copy_from_slice)?;
+        let name = command.row.spec().name;
         if self.prediction.is_idle(self.effects.keys.len() + self.effects.missing.len()) {
             return Err(lacks_values());
         } else if is_known || PlantedBug::ColdValueTreatedAsAbsent.is_planted() {
@@ -215,7 +215,8 @@ impl<'a> Buffer<'a> {
         if !done.writes.is_empty() {
             self.effects.may_add = self.usage.add_growth(command, &done);
         }
-        let (is_unread, mut is_known) = (self.environment.is_unread, true);
+        let is_unread = self.environment.is_unread;
+        let mut is_known = true;
         for (key, version) in &done.reads {
             let effects = self.key_mut(key);
             if effects.put.is_none() && !effects.is_deleted {
@@ -319,10 +320,12 @@ impl<'a> Buffer<'a> {
     }
 
     fn write(&mut self, write: Write) -> Result<(), Reply> {
-        let (key, position) = (write.key().clone(), self.usage.write_count);
+        let key = write.key().clone();
+        let position = self.usage.write_count;
         let effects = self.add_key(&key, &|_| key.clone())?;
         let freed = effects.put.as_mut().map_or(0, |(value, ..)| std::mem::take(value).len());
-        let (put, mut released) = (write.value(), freed);
+        let put = write.value();
+        let mut released = freed;
         let size = put.as_ref().map_or(0, |(value, ..)| value.len());
         (effects.is_deleted, effects.position) = (put.is_none(), position);
         effects.put = put.or(effects.put.take());

@@ -64,8 +64,8 @@ impl Prediction {
         if SAMPLE_SIZE_MAX < size + words.iter().map(Bytes::len).sum::<usize>() {
             return;
         }
-        let (samples, sample) =
-            (self.samples.entry(name).or_default(), (words.to_vec(), reply.clone()));
+        let samples = self.samples.entry(name).or_default();
+        let sample = (words.to_vec(), reply.clone());
         // Similar calls replace each other, so that each call of a loop keeps a sample.
         match most_similar(samples, words) {
             Some(index) if samples.len() == SAMPLE_COUNT_MAX => samples[index] = sample,

@@ -9,7 +9,8 @@ fn parses_only_addresses_and_host_names() {
         );
     }
     assert_eq!("DB:1".parse::<Endpoint>(), "db:1".parse());
-    let (label, host) = ("a".repeat(64) + ":1", "a.".repeat(127) + "a:1");
+    let label = "a".repeat(64) + ":1";
+    let host = "a.".repeat(127) + "a:1";
     let invalid = ["", "db", "db:", ":1", "db:65536", "a..b:1", "a b:1", "::1:1", "redis://db:1"];
     for text in invalid.into_iter().chain(["10.0.0.256:1", "10.0.1:1", &label, &host]) {
         let problem = text.parse::<Endpoint>().expect_err(text);

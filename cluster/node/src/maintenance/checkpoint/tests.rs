@@ -38,7 +38,8 @@ async fn set(node: &Rc<Node>, batches: Range<u32>, tag_count: u32) {
 /// which unlike elapsed time does not depend on the machine.
 async fn checkpoint(node: &Rc<Node>) -> (u64, u64) {
     let written = || node.checkpointer.page_bytes.get();
-    let (before, mut largest_step) = (written(), 0);
+    let before = written();
+    let mut largest_step = 0;
     let mut checkpoint = pin!(node.checkpointer.checkpoint(Plan::default()));
     poll_fn(|context| {
         let before = written();

@@ -132,7 +132,8 @@ fn an_idle_log_shrinks_to_a_lowered_limit() {
         let node = Node::start(config.clone(), Box::new(disk.clone())).await.unwrap();
         common::serving(&[&node]).await;
         node.context.begin_stop(); // Disables compaction.
-        let (keys, value) = (|| (0..2_400).map(|key| key.to_string()), "v".repeat(7 << 10));
+        let keys = || (0..2_400).map(|key| key.to_string());
+        let value = "v".repeat(7 << 10);
         for key in keys() {
             assert_eq!(common::run(&node, &["SET", &key, &value]).await, Reply::OK);
         }

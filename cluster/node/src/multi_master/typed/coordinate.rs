@@ -68,7 +68,9 @@ impl MultiMaster {
         key: Bytes,
         commands: Vec<OwnedInvocation>,
     ) -> Result<Vec<Reply>> {
-        let (this, slot, count) = (Rc::clone(self), slots::slot(&key), commands.len());
+        let this = Rc::clone(self);
+        let slot = slots::slot(&key);
+        let count = commands.len();
         let size = commands.iter().flat_map(OwnedInvocation::arguments).map(Bytes::len).sum();
         let read_count = commands.iter().filter(|command| !command.borrowed().is_write()).count();
         let evaluation = Box::pin(async move { this.evaluate(call, key, &commands).await });
@@ -90,7 +92,8 @@ impl MultiMaster {
         key: Bytes,
         commands: &[OwnedInvocation],
     ) -> Result<Evaluated> {
-        let (call, slot) = (Call { deadline: self.deadline(), ..call }, slots::slot(&key));
+        let call = Call { deadline: self.deadline(), ..call };
+        let slot = slots::slot(&key);
         let is_write = commands.iter().any(|command| command.borrowed().is_write());
         let to_wire =
             |command: &OwnedInvocation| Command { arguments: command.arguments().to_vec() };

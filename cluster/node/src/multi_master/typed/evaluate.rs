@@ -162,8 +162,8 @@ impl Evaluator<'_> {
             Mutation::Edit(edit) => edit,
             Mutation::Replace(entry) => {
                 let expires_at_ms = entry.as_ref().map_or(0, |entry| entry.expires_at_ms);
-                let (value, seen) =
-                    (entry.map(|entry| entry.value), self.versions.context().clone());
+                let value = entry.map(|entry| entry.value);
+                let seen = self.versions.context().clone();
                 self.versions.write(&seen, Sibling { dot, timestamp, value, expires_at_ms });
                 return Ok(reply);
             }

@@ -52,7 +52,9 @@ impl Queues {
     fn take_batch(&self, id: &QueueId) -> Option<Vec<Waiting>> {
         let mut waiting = self.waiting.borrow_mut();
         let queue = waiting.get_mut(id).expect("only its own task removes a queue");
-        let (mut batch, mut count, mut size) = (Vec::new(), 0, 0);
+        let mut batch = Vec::new();
+        let mut count = 0;
+        let mut size = 0;
         while count < COMMAND_COUNT_MAX
             && size < ARGUMENT_BYTES_MAX
             && let Some(next) = queue.pop_front()

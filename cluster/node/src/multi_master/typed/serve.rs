@@ -147,7 +147,9 @@ impl MultiMaster {
             settled_ms: self.settled_ms(shard),
             last_projection: &self.last_projection,
         };
-        let (mut result, mut projected_count, mut replies_size) = (Evaluated::default(), 0, 0);
+        let mut result = Evaluated::default();
+        let mut projected_count = 0;
+        let mut replies_size = 0;
         for (index, (command, plan)) in commands.iter().zip(plans).enumerate() {
             let command = command.borrowed();
             if !command.is_write() && evaluator.versions.current(evaluator.now_ms).is_some() {

@@ -256,9 +256,11 @@ impl<'a, 'c> LockingAttempt<'a, 'c> {
     ) -> Result<(), Failure> {
         let route =
             *self.routes.values().find(|it| it.primary.node == node).expect("it has a shard");
-        let (mut keys, mut wanted) = (&all.keys[..], &all.wanted[..]);
+        let mut keys = &all.keys[..];
+        let mut wanted = &all.wanted[..];
         while !keys.is_empty() || !wanted.is_empty() {
-            let (is_first, locked) = (self.running.add(route), piece_of(keys, LOCKED_COUNT_MAX));
+            let is_first = self.running.add(route);
+            let locked = piece_of(keys, LOCKED_COUNT_MAX);
             let read = Read {
                 coordinator: is_first.then_some(self.coordinator.host.me.node.0),
                 run_id: self.coordinator.host.me.run_id,

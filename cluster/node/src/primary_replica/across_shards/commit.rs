@@ -47,7 +47,8 @@ impl Participant {
         writes: &Writes,
         recipient: &SharedRecipient,
     ) -> Result<Reply, NotExecuted> {
-        let (cache, now) = (keyspace.cache(), now());
+        let cache = keyspace.cache();
+        let now = now();
         for &shard in &own.shards {
             let is_written =
                 own.parts.contains_key(&shard) || writes.parts.contains_key(&shard.into());
@@ -71,7 +72,8 @@ impl Participant {
         self.host.context.script_clock().observe(writes.time_us);
         let mut is_replicated = writes.needs_marks;
         for (number, mut part) in std::mem::take(&mut own.parts) {
-            let (shard, absent) = (keyspace.shard(number), std::mem::take(&mut part.absent));
+            let shard = keyspace.shard(number);
+            let absent = std::mem::take(&mut part.absent);
             cache.end_leases(part.keys().chain(absent.iter().map(|key| &key[..])));
             for key in part.keys().filter(|_| writes.needs_marks) {
                 let mark = Entry::Mark { key, transaction: own.id };
@@ -202,7 +204,8 @@ impl Participant {
         part: &mut ShardWrites,
         is_in_doubt: bool,
     ) {
-        let (cache, mut changes) = (keyspace.cache(), std::mem::take(&mut part.changes));
+        let cache = keyspace.cache();
+        let mut changes = std::mem::take(&mut part.changes);
         if is_in_doubt {
             changes.clear();
             part.keys().for_each(|key| ProtocolEvent::KeyInDoubt(key).emit());

@@ -205,8 +205,8 @@ impl CacheCoordinator {
             if running.is_committed.get().is_some() && MARKED_TICKS_MAX < running.tick_count.get() {
                 self.running.borrow_mut().remove(&running.id);
             } else if running.tick_count.get().is_multiple_of(RENEWAL_TICKS) {
-                let (step, deadline) =
-                    (running.latest_step(), self.host.context.timeouts().start());
+                let step = running.latest_step();
+                let deadline = self.host.context.timeouts().start();
                 running.routes().into_iter().for_each(|route| {
                     drop(self.send_step(route, &step, RequestKind::Read, deadline))
                 });

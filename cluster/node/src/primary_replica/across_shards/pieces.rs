@@ -34,7 +34,8 @@ impl Pieces {
         place_of: impl Fn(&[u8]) -> Place,
         is_stored: impl Fn(u64) -> bool,
     ) -> Pieces {
-        let (mut pieces, mut tables) = (Pieces::default(), BTreeMap::new());
+        let mut pieces = Pieces::default();
+        let mut tables = BTreeMap::new();
         let mut writes = Vec::from_iter(effects.writes());
         // The order of the commands decides which keys are evicted.
         writes.sort_by_cached_key(|write| effects.keys[write.key()].position);

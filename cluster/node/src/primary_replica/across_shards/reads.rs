@@ -35,7 +35,8 @@ impl Participant {
         own: &mut Participation,
         read: &Read,
     ) -> Result<Reply, NotExecuted> {
-        let (ids, now) = (Vec::from_iter(read.keys.iter().map(|key| KeyId::of(key))), now());
+        let ids = Vec::from_iter(read.keys.iter().map(|key| KeyId::of(key)));
+        let now = now();
         let is_taken = |key: &&KeyId| match read.has_priority {
             true => keyspace.locks().holder(**key).is_some_and(|holder| holder != own.id),
             false => keyspace.locks().blocks_id(**key),
@@ -117,12 +118,13 @@ impl Early {
     /// Adds the paths to the first and the last element of a collection, which is all that a queue needs.
     fn add_ends(&mut self, store: &Store, root: &[u8], value_type: ValueType) -> Option<()> {
         let id = ChunkTable::id_in(root, value_type)?;
-        let (table, tops) = (store.table(id)?, links::of_root(root, value_type)?);
+        let table = store.table(id)?;
+        let tops = links::of_root(root, value_type)?;
         let mut pending = Vec::from_iter(tops.into_iter().rev().map(|link| (link, [true; 2])));
         while let Some((link, [is_first, is_last])) = pending.pop() {
             let chunk = table.get(link.number)?;
-            let (key, value) =
-                (hidden_keys::table_chunk(id, link.number).into(), Some(self.take(chunk)?));
+            let key = hidden_keys::table_chunk(id, link.number).into();
+            let value = Some(self.take(chunk)?);
             self.chunks.push(KeyWrite { key, value, ..KeyWrite::default() });
             let children = links::of_node(chunk, link.height)?;
             pending.extend(children.first().filter(|_| is_first).map(|it| (*it, [true, false])));
@@ -140,7 +142,8 @@ impl Early {
 
 /// Returns `None` if one of the keys or tables has been evicted.
 fn values_of(store: &Store, keys: &[Bytes]) -> Option<Vec<KeyWrite>> {
-    let (mut values, mut size) = (Vec::new(), 0);
+    let mut values = Vec::new();
+    let mut size = 0;
     for key in keys {
         let value = match hidden_keys::decode_table_chunk(key) {
             Some((id, number)) => store.table(id)?.get(number),

@@ -6,7 +6,8 @@ use crate::placement::initial_map;
 fn shards_are_blocked_only_if_they_need_an_operator() {
     let map = initial_map(&common::cluster(3, 8)).unwrap();
     let lost = map.node_named("node-2").unwrap().replica;
-    let (mut observed, mut step) = (Observed::default(), Step::default());
+    let mut observed = Observed::default();
+    let mut step = Step::default();
     let check = |observed: &Observed, step: &Step, blocked_and_pending, ending: &str| {
         let progress = describe(&map, observed, &MemberTimers::default(), step);
         assert_eq!((progress.blocked, progress.pending), blocked_and_pending, "{ending}");

@@ -84,7 +84,8 @@ mod tests {
             other.apply(Record { id, event: Some(Event::Prepared(intent)) });
         }
         for (voter_count, undecided) in [(1, &[][..]), (3, &["undecided"])] {
-            let (mut decisions, voters) = (Decisions::default(), vec![String::new(); voter_count]);
+            let mut decisions = Decisions::default();
+            let voters = vec![String::new(); voter_count];
             let mut report = ShardReport { is_voter: Some(true), voters, ..ShardReport::default() };
             decisions.apply((1, 0), &primary, &mut Vec::new(), &mut report);
             let part =

@@ -20,7 +20,8 @@ pub(super) async fn find(log: &mut ReadOnlyLog) -> Result<u32, EngineError> {
         return Ok(map.shards().len() as u32);
     }
     // Replay starts at the checkpoint, after which a shard may have no intact record.
-    let (mut group_max, mut slots) = (1, BTreeMap::new());
+    let mut group_max = 1;
+    let mut slots = BTreeMap::new();
     let mut on_record = |record: &Record<'_>, _: Location| {
         if record.stream == PLACEMENT_GROUP || keyspace_of(record.stream) != DEFAULT_ID {
             return;

@@ -68,7 +68,8 @@ async fn check(node: &Rc<Node>) {
 /// loading has finished, its keys and live byte count are as before.
 #[test]
 fn lazy_loading_restores_all_keys() {
-    let (cluster, disk) = (common::cluster(1, SHARD_COUNT), MemoryDisk::new());
+    let cluster = common::cluster(1, SHARD_COUNT);
+    let disk = MemoryDisk::new();
     let live = runtime::block_on(async {
         let node = start(&cluster, &disk).await;
         common::serving(&[&node]).await;
@@ -99,7 +100,8 @@ fn lazy_loading_restores_all_keys() {
 /// still loading. The segment must stay, because the next restart refers to it.
 #[test]
 fn changes_during_loading_release_no_segment() {
-    let (cluster, disk) = (common::cluster(1, SHARD_COUNT), MemoryDisk::new());
+    let cluster = common::cluster(1, SHARD_COUNT);
+    let disk = MemoryDisk::new();
     let (key, segment) = runtime::block_on(async {
         let node = start(&cluster, &disk).await;
         common::serving(&[&node]).await;
@@ -107,7 +109,8 @@ fn changes_during_loading_release_no_segment() {
             |key: &String| node.context.default_shards().group_of(slots::slot(key.as_bytes()));
         let keys =
             |number| (0..).map(|key| format!("{key}")).filter(move |key| group_of(key) == number);
-        let (large, value) = (keys(1).take(3).collect::<Vec<_>>(), "v".repeat(40 << 10));
+        let large = keys(1).take(3).collect::<Vec<_>>();
+        let value = "v".repeat(40 << 10);
         for key in &large {
             assert_eq!(common::run(&node, &["SET", key, &value]).await, Reply::OK);
         }
@@ -143,7 +146,8 @@ fn changes_during_loading_release_no_segment() {
 /// for that shard nor for its retry pause to end.
 #[test]
 fn requested_shard_loads_first_and_wakes_the_request() {
-    let (cluster, disk) = (common::cluster(1, SHARD_COUNT), MemoryDisk::new());
+    let cluster = common::cluster(1, SHARD_COUNT);
+    let disk = MemoryDisk::new();
     runtime::block_on(async {
         let node = start(&cluster, &disk).await;
         common::serving(&[&node]).await;
@@ -197,7 +201,8 @@ fn dump_disk(disk: &MemoryDisk) -> String {
 }
 
 fn load_dump(text: &str) -> MemoryDisk {
-    let (disk, mut area) = (MemoryDisk::new(), Area::Super);
+    let disk = MemoryDisk::new();
+    let mut area = Area::Super;
     for line in text.lines() {
         let (first, second) = line.split_once(' ').unwrap();
         if first.len() == 6 {

@@ -55,8 +55,10 @@ impl LogRepair {
         );
         if let Some((new, KeyRange { source: Some(source), .. })) = entry.filling_range() {
             // The split resumes from the latest step that either range has recorded.
-            let (source, new) = (usize::from(*source), usize::from(new));
-            let (from, to) = (&found[source], &found[new]);
+            let source = usize::from(*source);
+            let new = usize::from(new);
+            let from = &found[source];
+            let to = &found[new];
             let released = (&from.held.end).min(&to.writable.start);
             let ingested = released.min(&to.held.start);
             (all[source].writable.end, all[source].held.end) = (ingested.clone(), released.clone());

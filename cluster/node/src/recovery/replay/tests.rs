@@ -62,7 +62,8 @@ fn checkpoint(voters: &Configuration) -> Vec<u8> {
 #[test]
 fn superseded_pages_are_kept_for_the_next_replay() {
     let voters = Configuration { voters: vec![ReplicaId(1)] };
-    let (part, mut store) = (checkpoint(&voters), store());
+    let part = checkpoint(&voters);
+    let mut store = store();
     let mut recovery = Recovery::new(&mut store, SHARD_COUNT, 0);
     recovery.checkpoint();
     recovery.record(&state(&part), LOG);
@@ -158,7 +159,8 @@ fn only_unapplied_entries_pin_their_segments() {
     let payload = entry::open_session(1, 2, None);
     let location_of = |index: u64| Location { segment: index as u32, offset: 128, size: 64 };
     for (index, commit) in [(1, 0), (2, 1), (3, 2)] {
-        let (kind, stamp) = (RecordKind::Entry, [1, 1]);
+        let kind = RecordKind::Entry;
+        let stamp = [1, 1];
         let payload = &payload[..];
         let record = Record { kind, stream: GROUP, position: index, stamp, commit, payload };
         recovery.record(&record, location_of(index));
@@ -189,8 +191,10 @@ fn entries_over_the_memory_limit_are_applied_immediately() {
     let payload = batch.finish();
     let count_max = (WAITING_BYTES_MAX / payload.len()) as u64;
     for index in 1..=count_max + 3 {
-        let (kind, stamp) = (RecordKind::Entry, [1, 1]);
-        let (position, payload) = (index, &payload[..]);
+        let kind = RecordKind::Entry;
+        let stamp = [1, 1];
+        let position = index;
+        let payload = &payload[..];
         let record =
             Record { kind, stream: GROUP, position, stamp, commit: index.min(count_max), payload };
         recovery.record(&record, LOG);
@@ -215,7 +219,8 @@ fn group_without_records_waits_out_the_lease() {
     let mut replica = Paxos::new(two, voters, timing, 0, Some(recovered), Micros(0));
     let ballot = Ballot { round: 1, replica: three };
     let mut grants_at = |now| {
-        let (last, commit) = (LogIndex(0), LogIndex(0));
+        let last = LogIndex(0);
+        let commit = LogIndex(0);
         let message = Message::PrePrepare { ballot, last, commit, transfer: false };
         let mut effects = Vec::new();
         replica.step(now, Input::Receive { from: three, message }, &mut effects);
@@ -234,7 +239,8 @@ fn group_without_records_waits_out_the_lease() {
 /// Returns a map of one node with the Paxos keyspace `a`, and that keyspace's only group.
 fn map_with_keyspace() -> (PlacementMap, u32) {
     let map = placement::initial_map(&crate::common::cluster(1, SHARD_COUNT));
-    let (mut map, mut options) = (map.unwrap(), KeyspaceOptions::default());
+    let mut map = map.unwrap();
+    let mut options = KeyspaceOptions::default();
     options.shards = Some(1);
     let entry = plan::create(&map, "a", Mode::Paxos, &options).unwrap();
     let group = Shards::of(&entry).groups().start;
@@ -246,7 +252,8 @@ fn map_with_keyspace() -> (PlacementMap, u32) {
 /// The map came from a peer, so only the keyspaces record shows that the keyspace is not dropped.
 #[test]
 fn keyspace_that_was_opened_during_log_repair_is_still_fenced_after_a_restart() {
-    let ((map, group), mut store) = (map_with_keyspace(), store());
+    let (map, group) = map_with_keyspace();
+    let mut store = store();
     let mut recovery = Recovery::new(&mut store, SHARD_COUNT, 0);
     let keyspaces = OpenedKeyspace::of(map.catalog().named("a").unwrap(), Start::Lost).collect();
     let older = placement::initial_map(&crate::common::cluster(1, SHARD_COUNT)).unwrap();
@@ -264,15 +271,18 @@ fn keyspace_that_was_opened_during_log_repair_is_still_fenced_after_a_restart() 
 #[test]
 fn committed_map_command_of_a_later_release_stops_the_start() {
     let raise = |version| CatalogCommand { at_epoch: 2, change: Change::RaiseVersion(version) };
-    let (known, later) = (raise(VERSION_SUPPORTED).encode(), raise(VERSION_SUPPORTED + 1).encode());
+    let known = raise(VERSION_SUPPORTED).encode();
+    let later = raise(VERSION_SUPPORTED + 1).encode();
     let rejected_by_every_release = vec![1, 4];
     let cases =
         [(known, true), (rejected_by_every_release, true), (later, false), (vec![9], false)];
     for (command, is_readable) in cases {
-        let (mut store, payload) = (store(), entry::placement(&command));
+        let mut store = store();
+        let payload = entry::placement(&command);
         let mut recovery = Recovery::new(&mut store, SHARD_COUNT, 0);
         recovery.map = Some(map_with_keyspace().0);
-        let (kind, stream) = (RecordKind::Entry, PLACEMENT_GROUP);
+        let kind = RecordKind::Entry;
+        let stream = PLACEMENT_GROUP;
         recovery.record(&Record { kind, stream, position: 1, commit: 1, ..state(&payload) }, LOG);
         assert_eq!(recovery.unreadable_record.is_none(), is_readable, "{command:?}");
     }

@@ -200,7 +200,8 @@ impl Evaluated {
         now_ms: u64,
     ) -> Result<Entries<'a>, Reply> {
         let is_final = !request.is_retry; // An earlier attempt may be applied first.
-        let (mut context, mut conditions) = (self.context(group, now_ms), Vec::new());
+        let mut context = self.context(group, now_ms);
+        let mut conditions = Vec::new();
         if !leading.is_empty() || !self.proposed.is_empty() {
             Probe::LeadingEntries.reach();
             let first_keys = leading.iter().map(|it| it.writes[0].key().clone());
@@ -213,10 +214,8 @@ impl Evaluated {
             );
             context.conditions = Conditions::Borrowed(&conditions);
         }
-        let (encoded, record) = (
-            reply::encode_shared(&self.reply),
-            self.record.as_ref().map(prost::Message::encode_to_vec),
-        );
+        let encoded = reply::encode_shared(&self.reply);
+        let record = self.record.as_ref().map(prost::Message::encode_to_vec);
         context.request_id = request.request_id.unwrap_or_default();
         context.attachment = self
             .new_bounds
@@ -249,7 +248,8 @@ fn leading_entries<'a>(
     all: &'a [Write],
     is_final: bool,
 ) -> Result<Vec<Proposal<'a>>, Reply> {
-    let (mut entries, mut total) = (Vec::new(), 0);
+    let mut entries = Vec::new();
+    let mut total = 0;
     for writes in by_entry(all) {
         let payload = encode(context, writes)?;
         total += payload.len();
@@ -286,7 +286,8 @@ pub(crate) fn encode(context: &WriteContext<'_>, writes: &[Write]) -> Result<Byt
             "{count} keys of one shard, but the limit is {CONDITION_COUNT_MAX}"
         )));
     }
-    let (context, size) = (context.encode(), writes.iter().map(operation_size).sum::<usize>());
+    let context = context.encode();
+    let size = writes.iter().map(operation_size).sum::<usize>();
     if RECORD_PAYLOAD_SIZE_MAX < context.len() + size + 16 {
         return Err(write_too_large(context.len() + size));
     }

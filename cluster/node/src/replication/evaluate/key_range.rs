@@ -43,7 +43,8 @@ impl Evaluator {
         let Bounds { held, writable } = group.bounds(&self.context)?;
         let is_write = request.request_id.is_some() && !PlantedBug::FrozenKeyWritten.is_planted();
         let Interval { start, end } = if is_write { writable } else { held };
-        let (mut is_below, mut is_above) = (false, false);
+        let mut is_below = false;
+        let mut is_above = false;
         request.task.for_each_key(|key| {
             is_below |= start.is_after(key);
             is_above |= !end.is_after(key);
@@ -88,13 +89,16 @@ impl Draft<'_> {
             }
             RangeTask::Flush(start) => return Ok(self.flush(group, &(start.clone()..writable.end))),
             RangeTask::Describe => {
-                let (keys, bytes) = (self.store.len() as u64, self.store.ordered_data_bytes());
-                let (bounds, time_ms) = (Bounds { held, writable }, group.machine.time_ms);
+                let keys = self.store.len() as u64;
+                let bytes = self.store.ordered_data_bytes();
+                let bounds = Bounds { held, writable };
+                let time_ms = group.machine.time_ms;
                 return Ok(RangeState { bounds, keys, bytes, time_ms }.encode());
             }
             RangeTask::Export => {
                 let (start, puts) = self.last_chunk(&(writable.end..held.end.clone()))?;
-                let (interval, time_ms) = (start..held.end, group.machine.time_ms);
+                let interval = start..held.end;
+                let time_ms = group.machine.time_ms;
                 let arguments = RangeTask::Ingest { interval, puts, time_ms }.encode();
                 return Ok(Reply::Array(arguments.into_iter().map(Reply::Bulk).collect()));
             }
@@ -208,7 +212,8 @@ impl Draft<'_> {
             return Err(Missing::Keys(keys));
         }
         let start = next.and(keys.last().cloned()).map_or(interval.start.clone(), Boundary::Before);
-        let (mut puts, mut missing) = (BatchBuilder::new(&[]), Vec::new());
+        let mut puts = BatchBuilder::new(&[]);
+        let mut missing = Vec::new();
         for key in keys.into_iter().rev() {
             let found = self.unspilled(&key).expect("checked above");
             match value_of(&found, self.fetched.values.get(&key)) {
@@ -232,7 +237,9 @@ impl Draft<'_> {
     ) -> (Vec<Bytes>, Option<Bytes>) {
         let count_max =
             if buggify_at(BuggifyPoint::KeyByKey, "key-range") { 1 } else { CHUNK_COUNT_MAX };
-        let (mut keys, mut next, mut size) = (Vec::new(), None, 0);
+        let mut keys = Vec::new();
+        let mut next = None;
+        let mut size = 0;
         self.store.walk_range(key_bounds(interval), is_reverse, |_, key| {
             size += operation_size_max(key.len(), value_size(key));
             if keys.len() == count_max || CHUNK_SIZE_MAX < size && !keys.is_empty() {

@@ -39,7 +39,8 @@ impl Draft<'_> {
         step: &Step,
         view: &GroupView<'_>,
     ) -> Result<Reply, Missing> {
-        let (id, applied) = (step.id, &group.machine.transactions);
+        let id = step.id;
+        let applied = &group.machine.transactions;
         if let Some(Action::Prepare(part) | Action::Decide(part)) = &step.action {
             self.script_clock.observe(part.time_us);
         }
@@ -106,9 +107,11 @@ impl Draft<'_> {
         read: &Read,
         view: &GroupView<'_>,
     ) -> Result<KeyStates, Missing> {
-        let (mut budget, mut missing) = (read.value_bytes_max as usize, Vec::new());
+        let mut budget = read.value_bytes_max as usize;
+        let mut missing = Vec::new();
         let state_of = |key: &Bytes| {
-            let ((seen, value_type), token) = (view.get_typed(key), self.token(group, key, view));
+            let (seen, value_type) = view.get_typed(key);
+            let token = self.token(group, key, view);
             let mut state =
                 KeyState { token, value_type: value_type.to_byte().into(), ..KeyState::default() };
             if let Seen::Present { expires_at_ms, .. }
@@ -237,7 +240,8 @@ impl Draft<'_> {
         }
         Probe::IntentExtended.reach();
         self.may_add = !part.only_removes;
-        let (writes, changes) = (self.in_group_time(part).collect(), part.changes.clone());
+        let writes = self.in_group_time(part).collect();
+        let changes = part.changes.clone();
         self.log(id, Event::Extended(Extension { writes, changes }))
     }
 

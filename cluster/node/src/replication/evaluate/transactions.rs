@@ -34,7 +34,8 @@ impl Draft<'_> {
         transaction: &Transaction,
         view: &GroupView<'_>,
     ) -> Result<Reply, Missing> {
-        let (watches, salt) = (transaction.watches.iter(), self.token_salt(group));
+        let watches = transaction.watches.iter();
+        let salt = self.token_salt(group);
         // `count` visits every key, so that all spilled ones are reloaded in one batch.
         if watches.clone().filter(|(key, token)| self.token(group, key, view) != *token).count()
             != 0
@@ -42,7 +43,8 @@ impl Draft<'_> {
             return Ok(Reply::NullArray);
         }
         self.conditions.extend(watches.rev().map(|(key, token)| (key.clone(), token ^ salt)));
-        let (mapping, only_reads) = (self.time_mapping, transaction.only_reads());
+        let mapping = self.time_mapping;
+        let only_reads = transaction.only_reads();
         // The shards of a keyspace share a store, so the view itself accepts any key.
         let is_in_shard = |key: &[u8]| match &self.bounds {
             Some(bounds) => has_key(if only_reads { &bounds.held } else { &bounds.writable }, key),

@@ -26,7 +26,8 @@ fn overdue_keys_of_other_shards_do_not_block_expiry() {
             |number| (0..).map(|index| format!("{index}")).filter(move |key| group(key) == number);
         node.groups.get_mut(2).role = Role::Follower { leader: None };
         for key in keys(2).take(3 * SCAN_COUNT_MAX) {
-            let (key, pointer) = (key.as_bytes(), Some((Location::default(), 0)));
+            let key = key.as_bytes();
+            let pointer = Some((Location::default(), 0));
             node.storage.store_mut().put(slots::slot(key), key, b"", 1, 1, pointer);
         }
         for key in keys(1).take(3) {
@@ -48,7 +49,8 @@ async fn node_with_overdue(count: usize, size: usize) -> Rc<Node> {
     let node = Node::start(config, Box::new(MemoryDisk::new())).await.unwrap();
     common::serving(&[&node]).await;
     for key in (0..count).map(|index| format!("{{tag}}{index:size$}")) {
-        let (key, pointer) = (key.as_bytes(), Some((Location::default(), 0)));
+        let key = key.as_bytes();
+        let pointer = Some((Location::default(), 0));
         node.storage.store_mut().put(slots::slot(key), key, b"", 1, 1, pointer);
     }
     node

@@ -66,7 +66,8 @@ impl ValueFetcher {
             // Shutdown cancels reads, so the failure does not imply corruption.
             return PeerValue::Inconclusive;
         }
-        let (Lost { slot, version, home: pointer, .. }, key) = (&lost, &lost.key);
+        let Lost { slot, version, home: pointer, .. } = &lost;
+        let key = &lost.key;
         let current = match self.storage.store_of(number).peek_unspilled(*slot, key) {
             Some(found) if found.version == *version => match found.value {
                 Value::Memory(value) => return PeerValue::Value(Bytes::copy_from_slice(value)),
@@ -82,7 +83,8 @@ impl ValueFetcher {
             {
                 return PeerValue::Value(value);
             }
-            let (segment, offset) = (pointer.0.segment, u64::from(pointer.0.offset));
+            let segment = pointer.0.segment;
+            let offset = u64::from(pointer.0.offset);
             if self.storage.engine().durable_end(segment) <= offset {
                 return PeerValue::Inconclusive;
             }
@@ -253,8 +255,8 @@ impl ValueFetcher {
         if self.is_unreferenced(number, lost) || planted(Bug::RepairNotPersisted) {
             return Ok(());
         }
-        let (mut engine, mut store) =
-            (self.storage.engine_mut(), self.storage.store_of_mut(number));
+        let mut engine = self.storage.engine_mut();
+        let mut store = self.storage.store_of_mut(number);
         store.reload(lost.slot, &lost.key, value.len(), lost.version, lost.home);
         let entry = (&lost.key[..], value);
         compaction::copy_to_cold(&mut engine, &mut store, number, lost.slot, entry, lost.home)?;

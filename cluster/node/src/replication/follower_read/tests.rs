@@ -90,7 +90,8 @@ async fn start_cluster() -> Vec<Rc<Node>> {
 fn follower_read_is_not_older_than_an_earlier_read_of_its_pipeline() {
     runtime::block_on(async {
         let nodes = start_cluster().await;
-        let (follower, leader) = (&nodes[0], &nodes[2]);
+        let follower = &nodes[0];
+        let leader = &nodes[2];
         let group = || follower.groups.get_mut(1);
         let set =
             async |value| assert_eq!(common::run(leader, &["SET", "key", value]).await, Reply::OK);

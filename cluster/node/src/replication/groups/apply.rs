@@ -99,7 +99,8 @@ impl Groups {
         if std::mem::replace(&mut group.stall.is_reloading, true) {
             return;
         }
-        let (this, number) = (Rc::clone(self), group.number);
+        let this = Rc::clone(self);
+        let number = group.number;
         drop(runtime::spawn(async move {
             while this.reload_next_keys(number).await.is_some() {}
             this.get_mut(number).stall.is_reloading = false;
@@ -207,8 +208,9 @@ impl Groups {
 
     /// Tells the simulator of the entry that was just applied.
     fn observe_applied(&self, group: &Group, payload: &[u8], batch: &Batch<'_>) {
-        let (replica, machine, index) =
-            (self.context.replica(), &group.machine, group.machine.applied);
+        let replica = self.context.replica();
+        let machine = &group.machine;
+        let index = group.machine.applied;
         observe(replica, group.number, || Fact::Chosen { slot: index, digest: digest(0, payload) });
         observe(replica, group.number, || Fact::Applied { slot: index, state: machine.digest });
         if !has_listener() {
@@ -330,7 +332,8 @@ impl Groups {
     ///
     /// Returns `None` if the group's keys are being replaced or the node is shutting down.
     fn next_spilled_keys(&self, number: u32, hold: &mut Hold) -> Option<Vec<Bytes>> {
-        let (group, store) = (self.get(number), self.storage.store_of(number));
+        let group = self.get(number);
+        let store = self.storage.store_of(number);
         let mut missing = Vec::new();
         let indexes =
             (1..=RELOAD_ENTRY_COUNT_MAX).map(|ahead| LogIndex(group.machine.applied.0 + ahead));
@@ -353,7 +356,8 @@ impl Groups {
     /// pages is cheaper than reading their records. `FLUSHDB` causes this, because it deletes one
     /// bucket after another.
     fn buckets_to_reload(&self, number: u32, keys: &[Bytes]) -> Vec<u16> {
-        let (store, mut counts) = (self.storage.store_of(number), BTreeMap::<u16, usize>::new());
+        let store = self.storage.store_of(number);
+        let mut counts = BTreeMap::<u16, usize>::new();
         for key in keys {
             *counts.entry(store.bucket_slots(slots::slot(key)).start).or_default() += 1;
         }

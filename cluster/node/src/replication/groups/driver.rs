@@ -52,7 +52,8 @@ impl Groups {
     /// Handles the engine's completions until the log is closed. Ends the process if the disk
     /// fails.
     pub(crate) async fn run_engine(self: Rc<Self>) {
-        let (mut events, mut flushed) = (Vec::new(), Vec::new());
+        let mut events = Vec::new();
+        let mut flushed = Vec::new();
         loop {
             let polled = std::future::poll_fn(|context| {
                 for number in self.staged.take(context.waker()) {
@@ -78,7 +79,8 @@ impl Groups {
     /// Ticks the groups until the node shuts down.
     pub(crate) async fn run_ticks(self: Rc<Self>) {
         let mut last_flush = self.storage.last_flush();
-        let (watchdog, mut busy_us) = (self.peers.watchdog(), 0);
+        let watchdog = self.peers.watchdog();
+        let mut busy_us = 0;
         while !self.context.is_closing() {
             runtime::sleep(self.until_next_tick()).await;
             let before = std::mem::replace(&mut last_flush, self.storage.last_flush());
@@ -152,7 +154,8 @@ impl Groups {
         group: &mut Group,
         payload: Bytes,
     ) -> Result<LogIndex, Refusal> {
-        let (id, size) = (group.next_proposal(), payload.len() + RECORD_OVERHEAD_MAX);
+        let id = group.next_proposal();
+        let size = payload.len() + RECORD_OVERHEAD_MAX;
         let index = group.staged.push(&group.core, id, payload)?;
         if group.staged.count() == 1 {
             self.staged.add(group.number, || self.staging_budget());
@@ -173,7 +176,8 @@ impl Groups {
     fn submit_staged(self: &Rc<Self>, group: &mut Group) {
         // A closing log takes no records. To the proposers that is a crash.
         if group.staged.count() != 0 && !self.context.is_closing() {
-            let (predicted, proposals) = (group.last_proposed(), group.staged.take());
+            let predicted = group.last_proposed();
+            let proposals = group.staged.take();
             self.step_core(group, Input::Propose(proposals), Terms::None);
             assert!(group.core.last() == predicted, "the core accepts all staged proposals");
         }
@@ -395,7 +399,8 @@ impl Groups {
                 group.unapplied.insert(entry.slot, location);
             }
             if observed() {
-                let (index, ballot) = (entry.slot, entry.ballot);
+                let index = entry.slot;
+                let ballot = entry.ballot;
                 facts.push_back(Fact::AcceptDurable {
                     slot: index,
                     ballot,
@@ -404,7 +409,8 @@ impl Groups {
             }
         }
         let sequence = sequence.expect("a `Persist` effect has at least one record");
-        let (group, fact_count) = (group.number, facts.len() - facts_before);
+        let group = group.number;
+        let fact_count = facts.len() - facts_before;
         let unflushed = Unflushed { sequence, since: now(), group, token, fact_count };
         self.unflushed.borrow_mut().push_back(unflushed);
     }

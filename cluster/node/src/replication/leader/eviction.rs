@@ -69,13 +69,15 @@ impl Leader {
         request: &'r EvictionRequest,
     ) -> Result<Vec<(&'r Victim, u64)>, Missing> {
         let store = self.storage.store_of(group.number);
-        let (own_slots, bounds) =
-            (self.context.slots_of(group.number), group.bounds(&self.context));
+        let own_slots = self.context.slots_of(group.number);
+        let bounds = group.bounds(&self.context);
         let needs_ttl =
             self.context.settings().of(keyspace_of(group.number)).eviction.spares_keys();
-        let (mut victims, mut spilled) = (Vec::new(), Vec::new());
+        let mut victims = Vec::new();
+        let mut spilled = Vec::new();
         for victim in &request.victims {
-            let (key, slot) = (&victim.key, slots::slot(&victim.key));
+            let key = &victim.key;
+            let slot = slots::slot(&victim.key);
             let is_writable = bounds.as_ref().is_none_or(|bounds| {
                 !bounds.writable.start.is_after(key) && bounds.writable.end.is_after(key)
             });

@@ -30,7 +30,8 @@ impl Leader {
     /// `WATCH` waits for this. Otherwise the background deletion would count as a change of the key.
     pub(super) fn expire_watched(&self, group: &mut Group, keys: &[Bytes], time_ms: u64) -> bool {
         let has_expired = |key: &&Bytes| {
-            let (store, slot) = (self.storage.store_of(group.number), slots::slot(key));
+            let store = self.storage.store_of(group.number);
+            let slot = slots::slot(key);
             group.proposals.overlay().newest(key).is_none()
                 && self.context.slots_of(group.number).contains(&slot)
                 && store

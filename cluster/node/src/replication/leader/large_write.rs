@@ -64,7 +64,8 @@ impl Leader {
     ) -> Attempt<LogIndex> {
         let count = if buggify_at(BuggifyPoint::KeyByKey, "large-write") { 1 } else { ENTRY_COUNT };
         for _ in 0..count {
-            let (now_ms, is_last) = (group.time_ms(), !evaluated.has_leading_entries());
+            let now_ms = group.time_ms();
+            let is_last = !evaluated.has_leading_entries();
             let attempt = self.check_quota(request, &evaluated).unwrap_or_else(|| match evaluated
                 .next_entry(group, request, now_ms)
             {

@@ -31,7 +31,8 @@ impl Leader {
         mut evaluated: Evaluated,
         conclude: impl FnOnce(&mut Group, Evaluated) -> Attempt<LogIndex>,
     ) -> Attempt<LogIndex> {
-        let (key, counters) = (key_of(command), self.context.lease_counters());
+        let key = key_of(command);
+        let counters = self.context.lease_counters();
         if let Some(found) = evaluated.lookup.take() {
             return match conclude(group, evaluated) {
                 Attempt::Answered(_) => {
@@ -68,13 +69,15 @@ impl Leader {
     fn answer_lookup(&self, group: &mut Group, command: &Invocation<'_>, found: Lookup) -> Reply {
         let is_being_written =
             group.proposals.overlay().newest(key_of(command)).is_some() || group.has_large_write();
-        let (bytes_max, counters) = (self.lease_bytes_max(group), self.context.lease_counters());
+        let bytes_max = self.lease_bytes_max(group);
+        let counters = self.context.lease_counters();
         group.fill_leases.answer(command, found, !is_being_written, bytes_max, counters)
     }
 
     /// The shards of a keyspace divide its limit.
     fn lease_bytes_max(&self, group: &Group) -> u64 {
-        let (table, keyspace) = (self.context.settings(), keyspace_of(group.number));
+        let table = self.context.settings();
+        let keyspace = keyspace_of(group.number);
         let shard_count = self.context.shards(keyspace).groups().len().max(1);
         bytes_max_of(table.memory_bytes_max(&table.of(keyspace))) / shard_count as u64
     }

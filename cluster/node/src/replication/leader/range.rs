@@ -88,7 +88,8 @@ impl Leader {
     /// time and more than `EXPIRY_SLACK_MS` ago. If the log is full, returns the leader's time
     /// instead.
     fn time_for_range(&self, group: &Group, since_ms: u64) -> Option<u64> {
-        let (slots, applied_ms) = (self.context.slots_of(group.number), group.machine.time_ms);
+        let slots = self.context.slots_of(group.number);
+        let applied_ms = group.machine.time_ms;
         let cutoff_ms = group.time_of_read(since_ms).saturating_sub(EXPIRY_SLACK_MS);
         match self
             .storage

@@ -60,7 +60,8 @@ fn no_op_write_keeps_its_pipeline_order() {
         assert_eq!(common::run(&node, &["SET", "{s}a", "1"]).await, Reply::OK);
         let keys: Vec<_> = (0..=CONDITION_COUNT_MAX).map(|key| format!("{{s}}{key}")).collect();
         let entries_of = async |is_behind: bool, key_count: usize| {
-            let (order, before) = (PipelineOrder::new(), node.groups.get(1).machine.applied.0);
+            let order = PipelineOrder::new();
+            let before = node.groups.get(1).machine.applied.0;
             let set = is_behind
                 .then(|| runtime::spawn(common::begin(&node, 0, &["SET", "{s}a", "2"], &order)));
             let arguments: Vec<_> =

@@ -76,7 +76,8 @@ impl Collector {
         markers: Vec<Bytes>,
         started_at: LogIndex,
     ) -> Collector {
-        let (root, fetched) = (Bytes::copy_from_slice(root), Fetched::default());
+        let root = Bytes::copy_from_slice(root);
+        let fetched = Fetched::default();
         Collector {
             root,
             id,
@@ -98,7 +99,8 @@ impl Collector {
         match &mut self.phase {
             Phase::Mark => self.mark(store, horizon),
             Phase::Sweep { horizon, next } => {
-                let (horizon, first) = (*horizon, std::mem::take(next));
+                let horizon = *horizon;
+                let first = std::mem::take(next);
                 self.sweep(group, store, horizon, &first)
             }
             &mut Phase::Purge(cursor) => self.purge(group, store, cursor),
@@ -151,8 +153,11 @@ impl Collector {
     }
 
     fn sweep(&mut self, group: &Group, store: &Store, horizon: LogIndex, first: &[u8]) -> Work {
-        let (prefix, slot) = (hidden_keys::chunks_of(&self.root, self.id), slots::slot(&self.root));
-        let (mut writes, mut next, mut count) = (Vec::new(), None, 0);
+        let prefix = hidden_keys::chunks_of(&self.root, self.id);
+        let slot = slots::slot(&self.root);
+        let mut writes = Vec::new();
+        let mut next = None;
+        let mut count = 0;
         let is_old = |key: &[u8]| {
             store.peek_unspilled(slot, key).is_some_and(|found| found.version <= horizon.0)
                 || PlantedBug::NewChunkCollected.is_planted()
@@ -183,14 +188,16 @@ impl Collector {
         let chunking = Chunking { collections: true, ..Chunking::default() };
         let view = GroupView::new(store, Some(group.proposals.overlay()), &self.fetched)
             .with_chunking(chunking);
-        let (mut evaluation, mut next) = (Evaluation::new(&view, group.time_ms()), None);
+        let mut evaluation = Evaluation::new(&view, group.time_ms());
+        let mut next = None;
         let result = evaluation.open(&self.root, Kind::SortedSet).and_then(|mut set| {
             if set.has_stale_members() {
                 next = Some(set.purge(cursor)?);
             }
             evaluation.save(set, &[]).map(|()| Reply::OK)
         });
-        let (mut work, keep) = (Work::default(), Bytes::copy_from_slice);
+        let mut work = Work::default();
+        let keep = Bytes::copy_from_slice;
         match evaluation.finish(result) {
             _ if let Err(spilled) = view.check() => work.missing = Some(spilled),
             Err(keys) => work.missing = values(keys.iter().map(|key| keep(key)).collect()),

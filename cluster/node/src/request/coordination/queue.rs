@@ -195,7 +195,8 @@ impl Queues {
 
 /// A transaction with conditions runs alone.
 fn take_batch(queue: &Queue) -> Option<Vec<Member>> {
-    let (mut queue, mut size) = (queue.borrow_mut(), 0);
+    let mut queue = queue.borrow_mut();
+    let mut size = 0;
     let fitting = queue.iter().take(BATCH_COUNT_MAX).take_while(|Member { request, .. }| {
         size += Statement::size_of_all(&request.transaction.statements, true);
         size <= BATCH_SIZE_MAX && request.conditions.is_empty() && !request.fails_as_a_whole

@@ -27,7 +27,8 @@ impl Permit {
         if self.may_run(kind) {
             return Entry::Now(self);
         }
-        let ((sender, receiver), slots) = (oneshot::channel(), std::mem::take(&mut self.slots));
+        let (sender, receiver) = oneshot::channel();
+        let slots = std::mem::take(&mut self.slots);
         let mut state = self.state.borrow_mut();
         state.unfinished += 1; // This permit's drop subtracts one.
         state.slot_queues.set(self.id, &slots, Stage::Waiting);

@@ -42,7 +42,9 @@ fn a_read_is_retried_if_an_earlier_read_was_looked_up_later() {
     let order = PipelineOrder::new();
     let first = granted(order.enter(Kind::Read, Slots::None));
     let second = granted(order.enter(Kind::Read, Slots::None));
-    let (_, of_second) = (read_now(&order, 1), read_now(&order, 1));
+    let of_first = read_now(&order, 1);
+    let of_second = read_now(&order, 1);
+    drop(of_first);
     assert!(first.wait_for_earlier_reads().is_none() && !order.is_idle());
     let mut wakeup = second.wait_for_earlier_reads().expect("the first read is running");
     let retry = read_now(&order, 1);
@@ -52,10 +54,8 @@ fn a_read_is_retried_if_an_earlier_read_was_looked_up_later() {
     assert!(!second.finish_read(of_second));
     assert!(second.finish_read(read_now(&order, 1)));
     drop(second);
-    let (first, second) = (
-        granted(order.enter(Kind::Read, Slots::None)),
-        granted(order.enter(Kind::Read, Slots::None)),
-    );
+    let first = granted(order.enter(Kind::Read, Slots::None));
+    let second = granted(order.enter(Kind::Read, Slots::None));
     let [early, other, late] = [1, 2, 2].map(|group| read_now(&order, group));
     assert!(first.finish_read_parts(&[early, late]), "there is no earlier read");
     drop(first);
@@ -164,7 +164,8 @@ fn only_reads_of_the_same_group_are_retried_and_concurrently() {
 
 #[test]
 fn duplicate_slots_of_a_write_are_tracked_once() {
-    let (order, mut slots) = (PipelineOrder::new(), Slots::None);
+    let order = PipelineOrder::new();
+    let mut slots = Slots::None;
     (0..1_000).for_each(|key| slots.add(key % 2));
     let _permit = granted(order.enter(Kind::Write, slots));
     assert_eq!(order.state.borrow().slot_queues.len(), 2);
@@ -197,7 +198,8 @@ fn a_read_with_slots_is_ordered_only_within_them() {
     assert!(!other.has_earlier_reads() && !write.has_earlier_reads());
     let mut scan = queued(order.enter(Kind::Read, Slots::None));
     drop((other, write));
-    let (both, second) = (both.try_recv().unwrap(), second.try_recv().unwrap());
+    let both = both.try_recv().unwrap();
+    let second = second.try_recv().unwrap();
     assert!(!both.has_earlier_reads() && second.has_earlier_reads() && !second.has_earlier_write());
     drop(both);
     assert!(overwrite.try_recv().is_err());

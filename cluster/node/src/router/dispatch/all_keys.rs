@@ -95,7 +95,8 @@ impl Router {
             let walk = RangeWalk { router: self, keyspace: shards.keyspace, caller };
             return walk.flush(has_deleted).await.err().unwrap_or(Reply::OK);
         }
-        let (count, random) = (shards.groups().len(), runtime::random_u64() as usize);
+        let count = shards.groups().len();
+        let random = runtime::random_u64() as usize;
         for group in shards.groups().cycle().skip(random % count).take(count) {
             let reply = self.flush_group(group, caller, has_deleted).await;
             if reply.is_error() {

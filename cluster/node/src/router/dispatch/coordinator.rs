@@ -96,10 +96,8 @@ impl Router {
         }
         let mut sizes = BTreeMap::<&[u8], usize>::new();
         for command in writes {
-            let (share, max) = (
-                size_of(&command) / command.keys().count().max(1),
-                if command.is_on_collections() { ROOT_SIZE } else { VALUE_SIZE_MAX },
-            );
+            let share = size_of(&command) / command.keys().count().max(1);
+            let max = if command.is_on_collections() { ROOT_SIZE } else { VALUE_SIZE_MAX };
 
             for key in command.keys() {
                 let size = sizes.entry(key).or_default();
@@ -150,8 +148,8 @@ impl Router {
         if !self.has_transactions() || PlantedBug::ScatteredReadNotIsolated.is_planted() {
             return read(caller).await;
         }
-        let (routing, group_of) =
-            (self.routing_version(), |key: &Bytes| self.group_of_key(shards, 0, key));
+        let routing = self.routing_version();
+        let group_of = |key: &Bytes| self.group_of_key(shards, 0, key);
         let is_one_range =
             shards.are_ranges() && BTreeSet::from_iter(keys().iter().map(group_of)).len() == 1;
         let reply =
@@ -162,7 +160,8 @@ impl Router {
         if !is_conflict(&reply) && (reply.is_error() || !has_moved) {
             return reply;
         }
-        let (keys, caller) = (keys(), Caller { reads_replicas: false, ..caller });
+        let keys = keys();
+        let caller = Caller { reads_replicas: false, ..caller };
         let run = async |attempt: &mut OptimisticAttempt<'_>| {
             attempt.begin(0).await?;
             let reply = read(caller.clone()).await.into_result()?;

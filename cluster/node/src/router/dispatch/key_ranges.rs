@@ -37,7 +37,8 @@ pub(super) struct SplitProgress {
 impl Router {
     /// Returns the group to ask for a position, for which `is_reached` tells the keys up to it.
     pub(crate) fn locate(&self, keyspace: KeyspaceId, is_reached: impl Fn(&[u8]) -> bool) -> u32 {
-        let (map, moved) = (self.placement.map(), self.splits.moved.borrow());
+        let map = self.placement.map();
+        let moved = self.splits.moved.borrow();
         let found = map.catalog().get(keyspace).and_then(|entry| entry.find_range(&is_reached));
         let shard = found.map_or(0, |(shard, range)| {
             let has_moved =
@@ -137,7 +138,8 @@ impl Router {
             }
         }
         let map = self.placement.map();
-        let (mut ranges, mut last) = (Vec::new(), Vec::new());
+        let mut ranges = Vec::new();
+        let mut last = Vec::new();
         task.for_each_key(|key| {
             let range =
                 map.catalog().get(keyspace).and_then(|it| it.find_range(|start| start <= key));
@@ -147,7 +149,8 @@ impl Router {
             }
         });
         ranges.dedup();
-        let (shard, mut has_partly_moved) = (locate(&last), false);
+        let shard = locate(&last);
+        let mut has_partly_moved = false;
         if matches!(divided, Split::Refused(_)) && self.coordinates() {
             task.for_each_key(|key| has_partly_moved |= locate(key) != shard);
         }

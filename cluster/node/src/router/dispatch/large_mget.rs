@@ -55,7 +55,8 @@ impl Router {
             keys.iter().map(Bytes::copy_from_slice).zip(sizes).collect();
         // The batches record no read intervals, so the command cannot be ordered against concurrent
         // reads and must run exclusively.
-        let (this, entry) = (Rc::clone(self), order.enter(Kind::Exclusive, Slots::None));
+        let this = Rc::clone(self);
+        let entry = order.enter(Kind::Exclusive, Slots::None);
         // The whole command holds the connection's permit.
         let caller = Caller::new(&order.nested(Nesting::Innermost));
         Some(Execution::Pending(Box::pin(async move {
@@ -81,10 +82,12 @@ impl Router {
                 .or_default()
                 .push(position);
         }
-        let (mut values, mut size) = (vec![Reply::Null; keys.len()], 0);
+        let mut values = vec![Reply::Null; keys.len()];
+        let mut size = 0;
         while !by_group.is_empty() {
             // A shard's keys stay together, so that they are read at one point in time.
-            let (mut batch, mut batch_size) = (Vec::new(), 0);
+            let mut batch = Vec::new();
+            let mut batch_size = 0;
             while batch_size < BATCH_SIZE_MAX
                 && let Some((_, positions)) = by_group.pop_first()
             {

@@ -95,8 +95,8 @@ impl Router {
     /// Partitions the groups by their presumed leader. A group with no known leader forms a set of
     /// its own.
     fn by_leader(&self, groups: &BTreeSet<u32>) -> Vec<Vec<u32>> {
-        let (mut by_leader_id, mut leaderless) =
-            (BTreeMap::<ReplicaId, Vec<u32>>::new(), Vec::new());
+        let mut by_leader_id = BTreeMap::<ReplicaId, Vec<u32>>::new();
+        let mut leaderless = Vec::new();
         for number in groups {
             let group = self.groups.get(*number);
             let leader =

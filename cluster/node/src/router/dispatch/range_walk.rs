@@ -81,7 +81,8 @@ impl RangeWalk<'_> {
             Bound::Excluded(key) => Boundary::before(key),
             Bound::Unbounded => Boundary::End,
         };
-        let (mut rest, mut page) = (start..end, Part::default());
+        let mut rest = start..end;
+        let mut page = Part::default();
         while !rest.is_empty() && !page.is_full(range) {
             let reply = self.read_next(&mut rest, range.reverse, command).await?;
             page.merge(Part::decode(reply, range).ok_or_else(invalid_reply)?.1, range);
@@ -100,7 +101,8 @@ impl RangeWalk<'_> {
     }
 
     async fn count(&self, command: &OwnedInvocation) -> Result<Reply, Reply> {
-        let (mut rest, mut sum) = (ALL_KEYS, 0);
+        let mut rest = ALL_KEYS;
+        let mut sum = 0;
         while !rest.is_empty() {
             let Reply::Integer(count) = self.read_next(&mut rest, false, command).await? else {
                 return Err(invalid_reply());
@@ -140,7 +142,8 @@ impl RangeWalk<'_> {
             .iter()
             .zip(ends)
             .map(|(start, end)| self.scan_one(&command, start.clone()..end.clone()));
-        let (mut keys, mut next) = (Vec::new(), Place::start(SLOT_COUNT));
+        let mut keys = Vec::new();
+        let mut next = Place::start(SLOT_COUNT);
         for result in join_all(scans).await {
             let (place, found) = result?;
             next = next.min(place);
@@ -160,7 +163,8 @@ impl RangeWalk<'_> {
         command: &OwnedInvocation,
         mut rest: Interval,
     ) -> Result<(Place, Vec<Bytes>), Reply> {
-        let (mut keys, mut next) = (Vec::new(), Place::start(SLOT_COUNT));
+        let mut keys = Vec::new();
+        let mut next = Place::start(SLOT_COUNT);
         while !rest.is_empty() {
             let start = rest.start.clone();
             let reply = self.read_next(&mut rest, false, command).await?;

@@ -98,7 +98,8 @@ impl GroupCall {
             request.request_id = client_session.next_request_id();
         }
         let leader_hint = client_session.leader.filter(|it| client.placement.is_alive(*it));
-        let (client, position) = (Rc::clone(client), Position::new(request.group));
+        let client = Rc::clone(client);
+        let position = Position::new(request.group);
         GroupCall {
             client,
             request,
@@ -378,7 +379,8 @@ impl GroupCall {
     /// Returns the node to forward to: the reported leader or, if there is none, a node that may
     /// know the leader. Returns `None` to wait and try this node again.
     fn forward_target(&self, leader: Option<ReplicaId>) -> Option<ReplicaId> {
-        let (group, attempt_count) = (self.request.group, self.attempt_count as usize);
+        let group = self.request.group;
+        let attempt_count = self.attempt_count as usize;
         match leader {
             Some(leader) => Some(leader).filter(|leader| !self.client.context.is_self(*leader)),
             None if !self.client.learns_of_leader(group) => {
@@ -600,7 +602,8 @@ impl ShardCall for GroupCall {
     }
 
     fn timeout_error(&self) -> Reply {
-        let (placement, context) = (&self.client.placement, &self.client.context);
+        let placement = &self.client.placement;
+        let context = &self.client.context;
         let is_up = |node: ReplicaId| context.is_self(node) || placement.is_alive(node);
         let are_all_up = placement.map().nodes().iter().all(|it| is_up(it.replica));
         explain_timeout(self.may_be_applied(), are_all_up)

@@ -55,7 +55,8 @@ impl ClientSession {
         self.last_sequence += 1;
         self.in_flight += 1;
         self.window.push_back(false);
-        let (sequence, acknowledged_below) = (self.last_sequence, self.window_start());
+        let sequence = self.last_sequence;
+        let acknowledged_below = self.window_start();
         Some(RequestId { session, sequence, acknowledged_below })
     }
 

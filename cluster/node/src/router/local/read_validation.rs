@@ -52,7 +52,8 @@ impl LocalExecutor {
     /// shard's logged time has reached its expiry, even if it is not deleted yet.
     pub(crate) fn current_read_set(&self, request: &Request) -> ReadVersions {
         let Task::Command(owned) = &request.task else { return ReadVersions::Unknown };
-        let (group, store) = (self.groups.get(request.group), self.storage.store_of(request.group));
+        let group = self.groups.get(request.group);
+        let store = self.storage.store_of(request.group);
         let machine = group.machine();
         let is_unknown = |slot, key| {
             store.may_be_spilled(slot, key) && store.peek_unspilled(slot, key).is_none()

@@ -90,9 +90,11 @@ async fn node_with_large_segments() -> Rc<Node> {
 #[test]
 fn reply_size_is_checked_when_a_transaction_is_evaluated() {
     runtime::block_on(async {
-        let (node, order) = (node_with_large_segments().await, PipelineOrder::new());
+        let node = node_with_large_segments().await;
+        let order = PipelineOrder::new();
         let begin = |words| common::begin(&node, KEYSPACE_DEFAULT, words, &order);
-        let (flush, grow) = (begin(&["FLUSHDB"]), begin(&["SETRANGE", "k", "1048575", "x"]));
+        let flush = begin(&["FLUSHDB"]);
+        let grow = begin(&["SETRANGE", "k", "1048575", "x"]);
         let reads = exec(&node, &transaction(&["GET k"; 16]), &order);
         assert_eq!((flush.await, grow.await), (Reply::OK, Reply::Integer(1 << 20)));
         assert!(reads.await == reply_too_large());

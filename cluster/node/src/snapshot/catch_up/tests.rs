@@ -22,7 +22,8 @@ fn pins_advance_with_the_lagging_follower() {
         config.engine.segment_size = 64 << 10;
         let node = Node::start(config, Box::new(MemoryDisk::new())).await.unwrap();
         common::serving(&[&node]).await;
-        let (mut pins, value) = (LogPins::new(&node.catch_up, 1), "v".repeat(40 << 10));
+        let mut pins = LogPins::new(&node.catch_up, 1);
+        let value = "v".repeat(40 << 10);
         let next = || node.groups.get(1).machine().applied.next();
         let mut retired_max = 0;
         for _ in 0..12 {

@@ -34,8 +34,8 @@ impl SnapshotReceiver {
             let machine = StateMachine { discarded_upto, ..StateMachine::default() };
             // Prefer the applied configuration, because a later one may never be committed.
             let voters = group.core().configuration_at(group.machine().applied).cloned();
-            let (promised, configuration) =
-                (status.promised, voters.unwrap_or(status.configuration));
+            let promised = status.promised;
+            let configuration = voters.unwrap_or(status.configuration);
             let state = MetaRecord::Snapshot {
                 id: 0,
                 promised,

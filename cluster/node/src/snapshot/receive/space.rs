@@ -62,7 +62,8 @@ impl SnapshotReceiver {
         if !self.quota.is_low_on_space() || planted(Bug::SnapshotSpaceNotReserved) {
             return;
         }
-        let (number, index) = (inbound.begin.shard, LogIndex(inbound.begin.slot));
+        let number = inbound.begin.shard;
+        let index = LogIndex(inbound.begin.slot);
         tracing::warn!(
             group = number,
             arrived_bytes = inbound.bytes,
@@ -84,7 +85,8 @@ impl SnapshotReceiver {
     /// or possible, and ends the request once it is met or has failed.
     pub(crate) fn plan_compaction(&self, corrupt_segments: &BTreeSet<u32>) -> Option<Plan> {
         let wanted = Some(self.reservation.headroom_wanted.get()).filter(|wanted| *wanted != 0)?;
-        let (engine, store) = (self.storage.engine(), self.storage.all_stores());
+        let engine = self.storage.engine();
+        let store = self.storage.all_stores();
         let missing = wanted.saturating_sub(self.quota.headroom().to_put);
         if missing == 0 || FAILED_CYCLES_MAX <= self.reservation.failed_cycles.get() {
             // Retired segments become free space when their pins are released.

@@ -35,7 +35,8 @@ fn flushdb_deletes_a_key_that_is_written_continuously() {
         assert_eq!(common::run(&node, &["SET", "{x}", "1000000"]).await, Reply::OK);
         let is_running = Rc::new(Cell::new(true));
         let incrementer = runtime::spawn({
-            let (node, is_running) = (Rc::clone(&node), Rc::clone(&is_running));
+            let node = Rc::clone(&node);
+            let is_running = Rc::clone(&is_running);
             async move {
                 while is_running.get() {
                     common::run(&node, &["INCR", "{x}"]).await;
@@ -73,10 +74,13 @@ fn flushdb_finishes_under_continuous_writes() {
     runtime::block_on(async {
         let node = node().await;
         set_many(&node, "new", 2 * COUNT_MAX + 5).await;
-        let (store, overlay) = (node.storage.store(), Overlay::default());
+        let store = node.storage.store();
+        let overlay = Overlay::default();
         let run_step =
             |from| step(&store, &overlay, node.context.slots_of(1), LogIndex(0), from).unwrap();
-        let (mut keys, mut from, mut step_count) = (Vec::new(), Some(0), 0);
+        let mut keys = Vec::new();
+        let mut from = Some(0);
+        let mut step_count = 0;
         while from.is_some() {
             let (Reply::Array(parts), writes) = run_step(from) else { panic!("expected an array") };
             keys.extend(writes.iter().map(|write| write.key().clone()));

@@ -6,7 +6,9 @@ use evenkeel_engine::store::{Eviction, StoreOptions, Tier};
 use super::*;
 
 fn store(keys: impl Iterator<Item = String>) -> Store {
-    let (tier, eviction, slot_of) = (Tier::MemoryOnly, Eviction::None, slots::slot);
+    let tier = Tier::MemoryOnly;
+    let eviction = Eviction::None;
+    let slot_of = slots::slot;
     let mut store = Store::new(StoreOptions { tier, memory_bytes_max: 1 << 30, eviction, slot_of });
     keys.for_each(|key| store.put(slots::slot(key.as_bytes()), key.as_bytes(), b"", 1, 0, None));
     store
@@ -19,7 +21,8 @@ fn call(store: &Store, cursor: u64, pattern: &str) -> (u64, Vec<Reply>) {
 
 /// Runs a full scan and returns its non-empty pages. Calls `between` after every call but the last.
 fn pages(store: &mut Store, pattern: &str, mut between: impl FnMut(&mut Store)) -> Vec<Vec<Reply>> {
-    let (mut cursor, mut pages) = (0, Vec::new());
+    let mut cursor = 0;
+    let mut pages = Vec::new();
     loop {
         let (next, keys) = call(store, cursor, pattern);
         pages.extend(Some(keys).filter(|keys| !keys.is_empty()));
@@ -34,7 +37,8 @@ fn pages(store: &mut Store, pattern: &str, mut between: impl FnMut(&mut Store)) 
 /// Other keys are inserted into the same hash slot between the calls.
 #[test]
 fn a_slot_scanned_in_pages_returns_each_stable_key_once() {
-    let (mut store, mut count) = (store((0..20_000).map(|key| format!("{{t}}stays {key}"))), 0);
+    let mut store = store((0..20_000).map(|key| format!("{{t}}stays {key}")));
+    let mut count = 0;
     let pages = pages(&mut store, "*stays*", |store| {
         for key in (count..count + 100).map(|key| format!("{{t}}comes {key}")) {
             store.put(slots::slot(b"t"), key.as_bytes(), b"", 1, 0, None);
@@ -70,8 +74,8 @@ fn a_cursor_from_an_earlier_release_restarts_its_slot() {
 /// Their names are not text, so a client that decodes keys would fail on one.
 #[test]
 fn transfer_keys_are_listed_only_for_a_pattern_with_their_prefix() {
-    let (mut store, transfer) =
-        (store(["own".to_owned()].into_iter()), "\0evenkeel-transfer:{own}1");
+    let mut store = store(["own".to_owned()].into_iter());
+    let transfer = "\0evenkeel-transfer:{own}1";
     store.put(slots::slot(b"own"), transfer.as_bytes(), b"", 1, 0, None);
     let ask = |command, random| evaluate(command, &store, 0..SLOT_COUNT, 0, random).unwrap().0;
     for (pattern, key) in [("*", "own"), ("*own*", "own"), ("\0evenkeel-transfer:*", transfer)] {

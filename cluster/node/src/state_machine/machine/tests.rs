@@ -62,7 +62,8 @@ fn value_after(writes: &[Bytes]) -> Vec<u8> {
 fn a_stale_term_write_has_no_effect_if_its_dependency_was_replaced() {
     let first = write(term(1, 7, 0), 0, b"a");
     let our_term = term(2, 7, 1);
-    let (ours, built_on_ours) = (write(our_term, 1, b"ab"), write(our_term, 2, b"abc"));
+    let ours = write(our_term, 1, b"ab");
+    let built_on_ours = write(our_term, 2, b"abc");
     assert_eq!(value_after(&[first.clone(), ours.clone(), built_on_ours.clone()]), b"abc");
     // The other leader has a later round, or a higher ballot in the same round.
     for their_term in [term(3, 8, 1), term(2, 8, 1)] {
@@ -78,7 +79,8 @@ fn a_stale_term_write_has_no_effect_if_its_dependency_was_replaced() {
 #[test]
 fn a_stale_term_write_has_no_effect_after_a_lost_entry() {
     let first = write(term(1, 7, 0), 0, b"a");
-    let (lost, second) = (blind(term(1, 7, 0), b"b"), blind(term(1, 7, 0), b"c"));
+    let lost = blind(term(1, 7, 0), b"b");
+    let second = blind(term(1, 7, 0), b"c");
     assert_eq!(value_after(&[first.clone(), lost, second.clone()]), b"c");
     let opening = encode(&Payload::Noop);
     assert_eq!(value_after(&[first.clone(), opening.clone(), second]), b"a");

@@ -107,7 +107,8 @@ fn check_consistency(prefix: &str) {
     assert_eq!(model.len(), 134);
     let view =
         SnapshotView { slice_count: 3, ..SnapshotView::new(LogIndex(200), all(), usize::MAX) };
-    let (mut found, mut version) = (BTreeMap::new(), 1_000);
+    let mut found = BTreeMap::new();
+    let mut version = 1_000;
     loop {
         let entries = view.next(&store, 200).unwrap();
         assert!(view.buffered.borrow().len() < 50);
@@ -137,7 +138,8 @@ fn deleted_and_new_keys_are_processed_in_slices() {
         slice_count: 3,
         ..SnapshotView::new(LogIndex(index), all(), usize::MAX)
     };
-    let (mut store, empty) = (store(), view_at(0));
+    let mut store = store();
+    let empty = view_at(0);
     write(&empty, &mut store, 1, &change(true));
     assert_eq!((empty.next(&store, 100), empty.is_finished()), (Some(Vec::new()), false));
     assert_eq!(drain(&empty, &store).len(), 0);

@@ -109,8 +109,8 @@ fn randomkey_and_reply_sizes_do_not_reload_all_keys() {
 #[test]
 fn a_command_that_waits_for_a_reload_is_not_overtaken() {
     runtime::block_on(async {
-        let (node, order) =
-            (node_with_spilled_keys(&MemoryDisk::new()).await, PipelineOrder::new());
+        let node = node_with_spilled_keys(&MemoryDisk::new()).await;
+        let order = PipelineOrder::new();
         let lines = ["DEL k1", "SET k1 a", "APPEND k1 b", "SET k2 c", "GET k2", "GET k1"];
         let begin = |line: &str| {
             let words: Vec<&str> = line.split(' ').collect();
@@ -120,7 +120,8 @@ fn a_command_that_waits_for_a_reload_is_not_overtaken() {
         for reply in lines.map(begin) {
             replies.push(reply.await.unwrap());
         }
-        let (one, two) = (Reply::Integer(1), Reply::Integer(2));
+        let one = Reply::Integer(1);
+        let two = Reply::Integer(2);
         assert_eq!(replies, [one, Reply::OK, two, Reply::OK, Reply::bulk("c"), Reply::bulk("ab")]);
     });
 }
@@ -159,8 +160,10 @@ fn a_key_survives_corruption_of_its_record_or_its_page() {
 /// spilling, which is more than a restart keeps in memory.
 #[test]
 fn the_memory_budget_holds_with_more_keys_than_fit() {
-    let (cluster, disk, budget, count) =
-        (common::cluster(1, 16), MemoryDisk::new(), 8 << 20, 6_000);
+    let cluster = common::cluster(1, 16);
+    let disk = MemoryDisk::new();
+    let budget = 8 << 20;
+    let count = 6_000;
     let key = |number: u64| {
         let mix = |part: u64| (number << 16 | part).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32;
         (0..BLOCK_SIZE as u64 / 8).map(|part| format!("{:08x}", mix(part))).collect::<String>()
@@ -275,7 +278,8 @@ fn every_durable_keyspace_spills_its_keys_and_finds_them() {
 fn a_shard_spills_keys_while_it_loads() {
     const BUDGET: u64 = 2 << 20;
     let key = |number: u32| format!("{number:01000}");
-    let (cluster, disk) = (common::cluster(1, 1), MemoryDisk::new());
+    let cluster = common::cluster(1, 1);
+    let disk = MemoryDisk::new();
     let keyspace = runtime::block_on(async {
         let node = start(&cluster, &disk, BUDGET).await;
         let mut options = KeyspaceOptions::default();

@@ -11,7 +11,8 @@ use crate::config::Endpoint;
 
 fn node(replica: u64, name: &str) -> NodeInfo {
     let address = "127.0.0.1:1".parse().expect("an address");
-    let (replica, name) = (ReplicaId(replica), name.to_owned());
+    let replica = ReplicaId(replica);
+    let name = name.to_owned();
     NodeInfo { replica, name, peer_address: address, client_address: address }
 }
 
@@ -70,7 +71,8 @@ fn a_moved_node_advertises_its_address_until_the_map_has_it() {
     peers.update(&map);
     assert_eq!(advertised(), "127.0.0.1:2");
     let node = ReplicaId(1);
-    let (peer_address, client_address) = (address, address);
+    let peer_address = address;
+    let client_address = address;
     let set_addresses =
         MapCommand::SetAddresses { at_epoch: 1, node, peer_address, client_address };
     map.apply(&set_addresses).expect("the command is valid");
@@ -133,7 +135,8 @@ fn only_the_stale_copy_is_fenced() {
 #[test]
 fn every_batch_carries_the_durable_sequence_number() {
     let me = NodeIdentity { cluster: 1, replica: ReplicaId(1), name: "me".to_owned() };
-    let (peers, link) = (Peers::new(me, &[]), Link::new("other".to_owned(), None));
+    let peers = Peers::new(me, &[]);
+    let link = Link::new("other".to_owned(), None);
     for durable in [7, 8] {
         peers.durable.set(durable);
         let mut bytes = BytesMut::new();
@@ -262,7 +265,8 @@ fn the_watchdog_completes_a_write_and_reports_while_the_thread_computes() {
     runtime::block_on(async {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
-        let (watchdog, mut peer) = (Watchdog::default(), listener.accept().unwrap().0);
+        let watchdog = Watchdog::default();
+        let mut peer = listener.accept().unwrap().0;
         let writer = watchdog.share(stream.into_split().1);
         assert!(writer.write(&mut BytesMut::zeroed(SIZE), &Cell::new(0)).now_or_never().is_none());
         watchdog.feed(crate::context::now(), Micros(1000));

@@ -42,7 +42,8 @@ impl Peers {
     /// Checks that the sender can read what this cluster sends. An error is the reason for refusing
     /// it.
     pub(in crate::transport) fn check_version(&self, hello: &Hello) -> Result<(), String> {
-        let (theirs, cluster) = (hello.version_max, self.cluster_version.get());
+        let theirs = hello.version_max;
+        let cluster = self.cluster_version.get();
         if cluster <= theirs {
             return Ok(());
         }

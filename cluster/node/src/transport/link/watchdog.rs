@@ -106,7 +106,8 @@ impl Watchdog {
     pub(super) fn share(&self, writer: TcpWriter) -> SharedWriter {
         let outbound =
             Outbound { writer, bytes: BytesMut::new(), written: 0, waker: None, is_open: false };
-        let (shared, mut state) = (Arc::new(Mutex::new(outbound)), lock(&self.0));
+        let shared = Arc::new(Mutex::new(outbound));
+        let mut state = lock(&self.0);
         state.connections.retain(|connection| connection.strong_count() != 0);
         state.connections.push(Arc::downgrade(&shared));
         SharedWriter(shared)
@@ -121,8 +122,8 @@ impl State {
         interval_us: u64,
         is_computing: &dyn Fn() -> bool,
     ) -> Duration {
-        let (late_us, interval) =
-            (self.fed_us + interval_us * 3 / 2, Duration::from_micros(interval_us));
+        let late_us = self.fed_us + interval_us * 3 / 2;
+        let interval = Duration::from_micros(interval_us);
         if now_us < late_us {
             return Duration::from_micros(late_us - now_us);
         } else if self.fed_us + BUSY_US_MAX < now_us || !is_computing() {
@@ -159,7 +160,8 @@ impl SharedWriter {
         frames: &mut BytesMut,
         peer_busy_us: &Cell<u64>,
     ) -> io::Result<()> {
-        let (mut piece_end, mut timeout_us) = (self.add(frames) + PIECE_BYTES, SILENCE_US_MAX);
+        let mut piece_end = self.add(frames) + PIECE_BYTES;
+        let mut timeout_us = SILENCE_US_MAX;
         while timeout_us != 0 {
             let busy_us = peer_busy_us.get();
             let piece = poll_fn(|context| {

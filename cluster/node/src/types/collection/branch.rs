@@ -78,7 +78,8 @@ impl<'v> Branch<'v> {
 
     /// Decodes the child with a rank, or else the last one. Returns its index and its first rank.
     pub(super) fn child_at(&mut self, rank: usize) -> Result<(usize, usize)> {
-        let (mut index, mut first) = (0, 0);
+        let mut index = 0;
+        let mut first = 0;
         while index + 1 < self.children.len() && first + self.children[index].len <= rank {
             (index, first) = (index + 1, first + self.children[index].len);
         }
@@ -118,7 +119,8 @@ impl<'v> Branch<'v> {
             return Vec::new();
         }
         let mut upper = Branch::of(self.children.split_off(self.children.len() / 2));
-        let (separator, after) = (std::mem::take(&mut upper.children[0].separator), upper.split());
+        let separator = std::mem::take(&mut upper.children[0].separator);
+        let after = upper.split();
         let upper = Subtree { separator, ..upper.into_subtree() };
         self.split().into_iter().chain([upper]).chain(after).collect()
     }

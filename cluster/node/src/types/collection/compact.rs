@@ -114,7 +114,9 @@ impl<'v> Compact<'v> {
 
     /// Returns the size of the largest name together with its value, as text.
     pub(super) fn element_size_max(&self) -> usize {
-        let (mut cursor, mut size_max, mut text) = (self.cursor(), 0, itoa::Buffer::new());
+        let mut cursor = self.cursor();
+        let mut size_max = 0;
+        let mut text = itoa::Buffer::new();
         while let Ok(Some(stored)) = cursor.next() {
             let value_size =
                 if self.kind == Kind::Hash { stored.second.text(&mut text).len() } else { 0 };
@@ -137,7 +139,8 @@ impl<'v> Compact<'v> {
         cursor.skip(ranks.start)?;
         // The elements share one allocation.
         let mut texts = Vec::with_capacity(cursor.rest.len().min(SPARE_SIZE * ranks.len()));
-        let (mut ends, mut text) = (Vec::with_capacity(ranks.len()), itoa::Buffer::new());
+        let mut ends = Vec::with_capacity(ranks.len());
+        let mut text = itoa::Buffer::new();
         for _ in ranks {
             let stored = cursor.next()?.ok_or_else(damaged)?;
             texts.extend_from_slice(stored.name.text(&mut text));
@@ -147,7 +150,8 @@ impl<'v> Compact<'v> {
             }
             ends.push((name_end, texts.len(), stored.score(self.kind)?));
         }
-        let (texts, mut start) = (Bytes::from(texts), 0);
+        let texts = Bytes::from(texts);
+        let mut start = 0;
         let elements = ends.into_iter().map(|(name_end, end, score)| {
             let name = texts.slice(std::mem::replace(&mut start, end)..name_end);
             Element { name, value: texts.slice(name_end..end), score }
@@ -157,7 +161,9 @@ impl<'v> Compact<'v> {
 
     /// Returns the ranks at which a list has an element.
     pub(super) fn positions(&self, ranks: Range<usize>, element: &[u8]) -> Result<Vec<usize>> {
-        let (mut cursor, wanted, mut found) = (self.cursor(), Scalar::of(element), Vec::new());
+        let mut cursor = self.cursor();
+        let wanted = Scalar::of(element);
+        let mut found = Vec::new();
         cursor.skip(ranks.start.min(self.len))?;
         for rank in ranks.start..ranks.end.min(self.len) {
             found.extend((cursor.next()?.ok_or_else(damaged)?.name == wanted).then_some(rank));
@@ -235,7 +241,8 @@ impl<'v> Compact<'v> {
 
     /// Returns the rank and the offset of the first member that does not precede this score and name.
     fn seek(&self, score: f64, name: &[u8]) -> Result<(usize, usize)> {
-        let (mut cursor, mut text) = (self.cursor(), itoa::Buffer::new());
+        let mut cursor = self.cursor();
+        let mut text = itoa::Buffer::new();
         while let Some(stored) = cursor.next()? {
             let order = stored.score(self.kind)?.total_cmp(&without_negative_zero(score));
             if order.then_with(|| stored.name.text(&mut text).cmp(name)) != Ordering::Less {
@@ -351,7 +358,8 @@ impl<'b> Cursor<'b> {
         if self.rest.is_empty() {
             return Ok(None);
         }
-        let (start, rank) = (self.offset(), self.rank);
+        let start = self.offset();
+        let rank = self.rank;
         let name = Scalar::take(&mut self.rest).ok_or_else(damaged)?;
         let second = match self.has_pairs {
             true => Scalar::take(&mut self.rest).ok_or_else(damaged)?,

@@ -62,7 +62,8 @@ impl Group {
 
     fn decode(name: &[u8], mut value: &[u8]) -> Option<Group> {
         let [number, read_count] = [(); 2].map(|()| take_number(&mut value));
-        let (name, last_id) = (Bytes::copy_from_slice(name), Id::take(&mut value)?);
+        let name = Bytes::copy_from_slice(name);
+        let last_id = Id::take(&mut value)?;
         Some(Group { name, number: number?, last_id, read_count: read_count?.checked_sub(1) })
     }
 
@@ -234,7 +235,8 @@ impl Collection<'_, '_> {
         prefix: Vec<u8>,
         decode: fn(&[u8], &[u8]) -> Option<T>,
     ) -> Result<Vec<T>> {
-        let (name_start, ranks) = (prefix.len(), self.ranks_with(prefix)?);
+        let name_start = prefix.len();
+        let ranks = self.ranks_with(prefix)?;
         each(read_items(&mut self.members, &mut self.chunks, ranks)?, |it| {
             it.name.get(name_start..).and_then(|name| decode(name, &it.value)).ok_or_else(damaged)
         })

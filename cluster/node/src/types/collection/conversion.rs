@@ -24,7 +24,8 @@ impl<'v> Collection<'v, '_> {
     /// Moves compact elements into the trees. That alone is no reason to save the collection.
     pub(super) fn expand(&mut self) -> Result<()> {
         let Some(compact) = self.compact.take() else { return Ok(()) };
-        let (mut elements, is_changed) = (compact.read(0..compact.len())?, self.is_changed);
+        let mut elements = compact.read(0..compact.len())?;
+        let is_changed = self.is_changed;
         self.may_shrink = !compact.is_too_large();
         if PlantedBug::ExpansionLosesElement.is_planted() && 3 < elements.len() {
             elements.remove(0);

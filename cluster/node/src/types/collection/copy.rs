@@ -84,8 +84,8 @@ impl<'v, 'a> Evaluation<'v, 'a> {
         if self.view.chunking().copies && self.adopt_copy([from, to], root, found)? {
             return Ok(());
         }
-        let (source, mut copy) =
-            (SparseString::open(self, from, root)?, SparseString::new(self, to));
+        let source = SparseString::open(self, from, root)?;
+        let mut copy = SparseString::new(self, to);
         copy.write(source.size(), &source.parts()?).map(|()| copy.save(self, found.expires_at_ms))
     }
 

@@ -188,7 +188,8 @@ impl<'v, 'a> Collection<'v, 'a> {
         if let Some(compact) = &self.compact {
             return compact.positions(ranks, element);
         }
-        let (mut found, mut next) = (Vec::new(), ranks.clone());
+        let mut found = Vec::new();
+        let mut next = ranks.clone();
         self.ordered.visit(&mut self.chunks, ranks, &mut |mut items, count| {
             for rank in next.by_ref().take(count) {
                 found.extend((take_item(&mut items)?.1 == element).then_some(rank));
@@ -251,7 +252,8 @@ impl<'v, 'a> Collection<'v, 'a> {
                 self.expand()?;
             }
         }
-        let (mut items, mut count) = (Vec::with_capacity(64), 0);
+        let mut items = Vec::with_capacity(64);
+        let mut count = 0;
         for element in elements {
             self.admit(element.len())?;
             put_sized(&[], &mut items);
@@ -284,13 +286,17 @@ impl<'v, 'a> Collection<'v, 'a> {
         let mut keys = Keys::from_iter(names.map(|(name, at)| name_key(name, at)));
         keys.sort_unstable();
         self.remove_stale(keys.iter().map(|key| key.tail))?;
-        let (kind, first_serial) = (self.kind, self.added_count.wrapping_add(1));
-        let (mut by_score, mut size_max) = (Keys::new(), None);
+        let kind = self.kind;
+        let first_serial = self.added_count.wrapping_add(1);
+        let mut by_score = Keys::new();
+        let mut size_max = None;
         let tree = if kind == Kind::SortedSet { &mut self.members } else { &mut self.ordered };
         let by_name = tree.edit(&mut self.chunks, &keys, &mut |equal, stored, target| {
             let old = stored.map(|it| decode_value(kind, it).ok_or_else(damaged)).transpose()?;
-            let (old, name) = (old.map(|(_, score)| score), equal[0].tail);
-            let (mut new, mut value) = (old, None);
+            let old = old.map(|(_, score)| score);
+            let name = equal[0].tail;
+            let mut new = old;
+            let mut value = None;
             for key in equal {
                 match decide(key.index as usize, new)? {
                     Edit::Put(_) if kind == Kind::Set => new = Some(1.0),
@@ -502,10 +508,12 @@ fn read<'v>(
 
 /// Fails if the distinct names alone exceed a value. A name whose hash was seen before does not count.
 fn check_packed_size<'e>(kind: Kind, mut names: impl Iterator<Item = &'e [u8]>) -> Result<()> {
-    let (mut seen, mut size) = (vec![0_u8; 1 << 17], 0);
+    let mut seen = vec![0_u8; 1 << 17];
+    let mut size = 0;
     names.try_for_each(|name| {
         let hash = hash(name);
-        let (byte, bit) = (&mut seen[(hash >> 15) as usize], 1 << (hash & 7));
+        let byte = &mut seen[(hash >> 15) as usize];
+        let bit = 1 << (hash & 7);
         if *byte & bit == 0 || kind == Kind::List {
             size += name.len() + 2;
         }

@@ -38,7 +38,8 @@ impl<'v, 'a> LargeString<'v, 'a> {
         key: &'a [u8],
         mut root: &[u8],
     ) -> Result<Self> {
-        let (mut chunks, size) = (evaluation.chunks_of(key), size_in(root).ok_or_else(damaged)?);
+        let mut chunks = evaluation.chunks_of(key);
+        let size = size_in(root).ok_or_else(damaged)?;
         chunks.decode_head(&mut root).ok_or_else(damaged)?;
         chunks.charge(root.len() / COPY_DISCOUNT)?;
         let numbers = Vec::from_iter(std::iter::from_fn(|| take_number(&mut root)).skip(1));

@@ -177,7 +177,9 @@ pub(super) fn find<'l, const N: usize>(
 /// Skips and counts the items with smaller keys. Also returns whether the key's own item is next.
 #[inline]
 fn seek<const N: usize>(rest: &mut &[u8], key: &Key<'_, N>) -> Result<(usize, bool)> {
-    let (mut count, mut items, prefix) = (0, *rest, key.prefix());
+    let mut count = 0;
+    let mut items = *rest;
+    let prefix = key.prefix();
     let mut order = Ordering::Greater;
     while !items.is_empty() {
         if !starts_below(items, prefix) {
@@ -201,7 +203,9 @@ pub(super) fn edit<'k, const N: usize>(
     editor: &mut Editor<'_, 'k, N>,
 ) -> Result<Option<(Splice, usize)>> {
     let bytes = leaf.entries;
-    let (mut splice, mut value, mut rest) = (None, Vec::new(), bytes);
+    let mut splice = None;
+    let mut value = Vec::new();
+    let mut rest = bytes;
     for equal in keys.chunk_by(|one, other| (one.head, one.tail) == (other.head, other.tail)) {
         let key = &equal[0];
         let is_reached = key.reaches();
@@ -241,10 +245,12 @@ pub(super) fn edit<'k, const N: usize>(
 
 /// Divides items into leaves of similar sizes. One of them ends at the offset `boundary`.
 pub(super) fn split(bytes: &[u8], boundary: usize) -> Result<Vec<Subtree<'static>>> {
-    let (mut leaves, mut last_key) = (Vec::new(), &[][..]);
+    let mut leaves = Vec::new();
+    let mut last_key = &[][..];
     for mut rest in [&bytes[..boundary], &bytes[boundary..]] {
         while !rest.is_empty() {
-            let (start, mut len) = (rest, 1);
+            let start = rest;
+            let mut len = 1;
             let count =
                 if start.len() < ITEMS_SIZE_MAX { 1 } else { start.len().div_ceil(BUILT_SIZE) };
             let (first_key, _) = take_item(&mut rest)?;

@@ -15,7 +15,8 @@ pub(crate) struct Link {
 
 /// Returns the links in a root with chunks, or `None` if it is damaged.
 pub(crate) fn of_root(root: &[u8], value_type: ValueType) -> Option<Vec<Link>> {
-    let (rest, mut links) = (&mut root.get(size_of::<u64>()..)?, Vec::new());
+    let rest = &mut root.get(size_of::<u64>()..)?;
+    let mut links = Vec::new();
     let numbers = &mut std::iter::from_fn(|| take_number(rest));
     if Kind::of(value_type).is_none() && large_string::is_sparse(root) {
         numbers.nth(1)?;

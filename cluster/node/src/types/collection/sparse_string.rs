@@ -54,7 +54,8 @@ impl<'v, 'a> SparseString<'v, 'a> {
         key: &'a [u8],
         mut root: &[u8],
     ) -> Result<Self> {
-        let (mut chunks, size) = (evaluation.chunks_of(key), size_in(root).ok_or_else(damaged)?);
+        let mut chunks = evaluation.chunks_of(key);
+        let size = size_in(root).ok_or_else(damaged)?;
         chunks.decode_head(&mut root).and_then(|()| take_number(&mut root)).ok_or_else(damaged)?;
         Ok(SparseString { chunks, directories: decode(root, 0).ok_or_else(damaged)?, size })
     }
@@ -109,8 +110,8 @@ impl<'v, 'a> SparseString<'v, 'a> {
         };
         let mut index = start / CHUNK_SIZE;
         while index * CHUNK_SIZE < self.size {
-            let (directory, end) =
-                (find(&self.directories, index / FANOUT), (index / FANOUT + 1) * FANOUT);
+            let directory = find(&self.directories, index / FANOUT);
+            let end = (index / FANOUT + 1) * FANOUT;
             if has_bit(directory, FANOUT * CHUNK_BITS) {
                 let links = directory.map_or(Ok(Vec::new()), |it| self.links_of(it))?;
                 if let Some(found) = (index..end).find(|it| has_bit(find(&links, *it), CHUNK_BITS))
@@ -158,8 +159,8 @@ impl<'v, 'a> SparseString<'v, 'a> {
             }
         }
         for (index, (links, _)) in touched.into_iter().filter(|(_, (_, is_changed))| *is_changed) {
-            let (one_count, mut bytes) =
-                (links.iter().map(|link| link.one_count).sum(), Vec::new());
+            let one_count = links.iter().map(|link| link.one_count).sum();
+            let mut bytes = Vec::new();
             encode(&links, &mut bytes);
             store(&mut self.chunks, &mut self.directories, (index, one_count), bytes)?;
         }

@@ -27,7 +27,8 @@ impl Collection<'_, '_> {
     pub(crate) fn purge(&mut self, mut cursor: u64) -> Result<u64> {
         let count_max = batch_limit(PURGE_COUNT, "member-purge");
         let count = (PURGE_SIZE / (self.element_size_max + 1)).clamp(1, count_max);
-        let (mut members, mut size) = (Vec::new(), 0);
+        let mut members = Vec::new();
+        let mut size = 0;
         while members.len() < count_max && size < PURGE_SIZE {
             let page;
             (page, cursor) = self.scan_stored(cursor, count)?;

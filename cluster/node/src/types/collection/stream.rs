@@ -105,7 +105,8 @@ impl State {
     }
 
     pub(super) fn take(bytes: &mut &[u8]) -> Option<State> {
-        let (last_id, max_deleted_id) = (Id::take(bytes)?, Id::take(bytes)?);
+        let last_id = Id::take(bytes)?;
+        let max_deleted_id = Id::take(bytes)?;
         Some(State {
             last_id,
             max_deleted_id,

@@ -136,7 +136,8 @@ impl Keys {
 
     /// Returns the elements of `k` in the pages of a scan. `between` runs after each page.
     fn scan(&mut self, name: &str, mut between: impl FnMut(&mut Keys, &[Reply])) -> Vec<Reply> {
-        let (mut cursor, mut all) = (0, Vec::new());
+        let mut cursor = 0;
+        let mut all = Vec::new();
         loop {
             let page;
             (cursor, page) = scan::parts(self.ask(&format!("{name} k {cursor} COUNT 50"))).unwrap();
@@ -177,12 +178,12 @@ fn bulks<T: AsRef<[u8]>>(all: impl IntoIterator<Item = T>) -> Reply {
 #[test]
 fn a_list_agrees_with_a_vector() {
     for seed in 0..4 {
-        let (mut keys, mut list) = (
-            Keys { seed, is_packed: seed == 0, has_tables: seed == 3, ..Keys::default() },
-            Vec::<String>::new(),
-        );
+        let mut keys =
+            Keys { seed, is_packed: seed == 0, has_tables: seed == 3, ..Keys::default() };
+        let mut list = Vec::<String>::new();
         for step in 0..1500 {
-            let (new, at) = (name(keys.below(400)), keys.below(list.len().max(1)));
+            let new = name(keys.below(400));
+            let at = keys.below(list.len().max(1));
             let (line, ()) = match keys.below(if list.is_empty() { 2 } else { 6 + step / 300 }) {
                 0 => (format!("LPUSH k {new}"), list.insert(0, new)),
                 1 | 2 => (format!("RPUSH k {new}"), list.push(new)),
@@ -209,19 +210,20 @@ fn a_list_agrees_with_a_vector() {
 #[test]
 fn a_sorted_set_agrees_with_an_ordered_set() {
     for seed in 0..4 {
-        let (mut keys, mut set) = (
-            Keys { seed, is_packed: seed == 0, has_tables: seed == 3, ..Keys::default() },
-            BTreeSet::new(),
-        );
+        let mut keys =
+            Keys { seed, is_packed: seed == 0, has_tables: seed == 3, ..Keys::default() };
+        let mut set = BTreeSet::new();
         for step in 0..1200 {
-            let (member, score, at) =
-                (name(keys.below(450)), keys.below(4) as i64 - 2, keys.below(set.len().max(1)));
+            let member = name(keys.below(450));
+            let score = keys.below(4) as i64 - 2;
+            let at = keys.below(set.len().max(1));
             let rank = set.iter().position(|(_, it)| *it == member);
             assert_eq!(
                 keys.ask(&format!("ZRANK k {member}")),
                 rank.map_or(Reply::Null, |it| Reply::Integer(it as i64))
             );
-            let (verb, mut ranks) = (keys.below(5 + step / 400), 0..);
+            let verb = keys.below(5 + step / 400);
+            let mut ranks = 0..;
             set.retain(|(_, it)| {
                 if verb < 6 {
                     *it != member
@@ -290,11 +292,13 @@ fn changes_in_bulk_agree_with_a_map() {
         let mut keys = Keys { seed, has_tables: seed == 2, ..Keys::default() };
         let mut scores = BTreeMap::new();
         for step in 0..60 {
-            let (count, is_add, before) =
-                (1 + keys.below(300), keys.below(60) >= step, scores.len());
+            let count = 1 + keys.below(300);
+            let is_add = keys.below(60) >= step;
+            let before = scores.len();
             let mut line = String::from(if is_add { "ZADD k" } else { "ZREM k" });
             for _ in 0..count {
-                let (member, score) = (name(keys.below(900)), keys.below(50));
+                let member = name(keys.below(900));
+                let score = keys.below(50);
                 line += &if is_add { format!(" {score} {member}") } else { format!(" {member}") };
                 let _old =
                     if is_add { scores.insert(member, score) } else { scores.remove(&member) };
@@ -393,7 +397,8 @@ fn an_interrupted_restore_with_repeated_parts_gives_the_same_collection() {
         ("SADD", "SMEMBERS k"),
         ("ZADD", "ZRANGE k 0 -1 WITHSCORES"),
     ] {
-        let (mut source, mut target) = (filled(fill, 2100), Keys::default());
+        let mut source = filled(fill, 2100);
+        let mut target = Keys::default();
         let (value, value_type, _) = &source.values[&b"k"[..]];
         for (count, expected) in [(2, Reply::OK), (9, Reply::OK), (1, Reply::Null)] {
             let mut parts =
@@ -426,8 +431,8 @@ fn damaged_bytes_cause_errors_and_no_panic() {
         let mut error_count = 0;
         for round in 0..300 {
             let intact = &mut both[round % 2];
-            let (mut keys, [key, at, byte]) =
-                (intact.clone(), [3, 40, 256].map(|limit| intact.below(limit)));
+            let mut keys = intact.clone();
+            let [key, at, byte] = [3, 40, 256].map(|limit| intact.below(limit));
             let value =
                 &mut keys.values.values_mut().filter(|it| !it.0.is_empty()).nth(key).unwrap().0;
             value.get_mut(at).into_iter().for_each(|it| *it = byte as u8);
@@ -455,13 +460,15 @@ fn a_client_cannot_use_a_hidden_key() {
 
 #[test]
 fn a_large_string_agrees_with_a_vector_and_writes_only_what_changes() {
-    let (mut keys, mut string) = (Keys::default(), "s".repeat(40_000).into_bytes());
+    let mut keys = Keys::default();
+    let mut string = "s".repeat(40_000).into_bytes();
     keys.run(&OwnedCommand::of(&[b"SET", b"k", &string]));
     keys.ask("EXPIRE k 9");
     for round in 0..300 {
         let near_boundary =
             |keys: &mut Keys, limit| (keys.below(limit) * 4096 + keys.below(3)).max(2) - 1;
-        let (size, before) = (near_boundary(&mut keys, 5), string.len());
+        let size = near_boundary(&mut keys, 5);
+        let before = string.len();
         let offset =
             if round % 3 == 0 { before } else { near_boundary(&mut keys, before / 4096 + 9) };
         let text =
@@ -491,12 +498,13 @@ fn a_large_string_agrees_with_a_vector_and_writes_only_what_changes() {
 
 #[test]
 fn fields_with_ttls_agree_with_a_map() {
-    let (mut keys, mut model) =
-        (Keys { leaves_garbage: true, ..Keys::default() }, BTreeMap::<String, u64>::new());
+    let mut keys = Keys { leaves_garbage: true, ..Keys::default() };
+    let mut model = BTreeMap::<String, u64>::new();
     for round in 0..1500 {
         keys.elapsed_ms += 1;
         model.retain(|_, at_ms| 1 + keys.elapsed_ms < *at_ms);
-        let (field, at_ms) = (name(keys.below(120)), keys.elapsed_ms + 2 + keys.below(300) as u64);
+        let field = name(keys.below(120));
+        let at_ms = keys.elapsed_ms + 2 + keys.below(300) as u64;
         match keys.below(8) {
             0..3 => assert_eq!(
                 keys.ask(&format!("HSET k {field} 1")),

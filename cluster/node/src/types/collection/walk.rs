@@ -80,7 +80,8 @@ impl<'c, 'v, 'a> Walk<'c, 'v, 'a> {
         ranks: Range<usize>,
         visitor: &mut Visitor<'_>,
     ) -> Result<()> {
-        let (len, ranks) = (subtree.len, ranks.start..ranks.end.min(subtree.len));
+        let len = subtree.len;
+        let ranks = ranks.start..ranks.end.min(subtree.len);
         if ranks.is_empty() {
             return Ok(());
         }
@@ -127,7 +128,9 @@ impl<'c, 'v, 'a> Walk<'c, 'v, 'a> {
             }
             None => return Ok(Vec::new()),
         };
-        let (mut has_grown, mut has_shrunk, mut is_changed) = (false, false, false);
+        let mut has_grown = false;
+        let mut has_shrunk = false;
+        let mut is_changed = false;
         while let [first, others @ ..] = keys {
             let index = branch.child_with(first)?;
             let count = branch.children.get(index + 1).map_or(others.len(), |next| {
@@ -135,8 +138,10 @@ impl<'c, 'v, 'a> Walk<'c, 'v, 'a> {
             });
             let own;
             (own, keys) = keys.split_at(1 + count);
-            let (place, child) = (place.of_child(index, branch), &mut branch.children[index]);
-            let (len, siblings) = (child.len, self.edit(child, place, own, editor)?);
+            let place = place.of_child(index, branch);
+            let child = &mut branch.children[index];
+            let len = child.len;
+            let siblings = self.edit(child, place, own, editor)?;
             is_changed |= child.stored.is_none();
             has_shrunk |= child.len < len && siblings.is_empty();
             if !siblings.is_empty() {
@@ -195,7 +200,8 @@ impl<'c, 'v, 'a> Walk<'c, 'v, 'a> {
         height: u8,
         ranks: Range<usize>,
     ) -> Result<()> {
-        let (len, ranks) = (subtree.len, ranks.start..ranks.end.min(subtree.len));
+        let len = subtree.len;
+        let ranks = ranks.start..ranks.end.min(subtree.len);
         subtree.len = match ranks.len() {
             0 => return Ok(()),
             count if height == 0 && count == len => 0,
@@ -282,8 +288,8 @@ impl<'c, 'v, 'a> Walk<'c, 'v, 'a> {
             let percent = child.node.as_ref().and_then(TreeNode::fill_percent);
             child.stored.is_none() && percent.is_some_and(|percent| percent < FILL_PERCENT_MIN)
         };
-        let (count, ends) =
-            (branch.children.len(), usize::from(MERGED_ENDS_LEN_MAX < branch.len()));
+        let count = branch.children.len();
+        let ends = usize::from(MERGED_ENDS_LEN_MAX < branch.len());
         branch.children.retain(|child| child.len != 0);
         if count == branch.children.len()
             && !branch.children[..count - ends].iter().skip(ends).any(is_small)

@@ -53,7 +53,8 @@ impl CertificateInfo {
     pub(super) fn from_der(der: &[u8]) -> Option<CertificateInfo> {
         let (_, certificate) = X509Certificate::from_der(der).ok()?;
         let usage = certificate.extended_key_usage().ok()?.map(|usage| usage.value);
-        let (mut hosts, mut node_names) = (Vec::new(), Vec::new());
+        let mut hosts = Vec::new();
+        let mut node_names = Vec::new();
         let names = certificate.subject_alternative_name().ok()?;
         for name in names.iter().flat_map(|names| &names.value.general_names) {
             match name {

@@ -42,7 +42,8 @@ impl NodeTls {
     pub fn new(identity: &Identity, roots: &Roots) -> Result<NodeTls, TlsError> {
         let algorithms = provider().signature_verification_algorithms;
         let verifier = ChainVerifier { roots: roots.store(), algorithms };
-        let ((leaf, intermediates), now) = (identity.leaf_and_intermediates(), UnixTime::now());
+        let (leaf, intermediates) = identity.leaf_and_intermediates();
+        let now = UnixTime::now();
         let as_client = client_verifier(ClientAuth::Required(roots));
         verifier
             .verify_chain(leaf, intermediates, now)
@@ -121,7 +122,8 @@ impl ChainVerifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<(), Error> {
-        let (leaf, algorithms) = (ParsedCertificate::try_from(leaf)?, self.algorithms.all);
+        let leaf = ParsedCertificate::try_from(leaf)?;
+        let algorithms = self.algorithms.all;
         verify_server_cert_signed_by_trust_anchor(
             &leaf,
             &self.roots,

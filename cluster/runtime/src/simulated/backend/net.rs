@@ -172,7 +172,8 @@ impl AsyncRead for TcpStream {
         if buffer.remaining() == 0 {
             return Poll::Ready(Ok(()));
         }
-        let (world, mut received) = (world(), BytesMut::with_capacity(buffer.remaining()));
+        let world = world();
+        let mut received = BytesMut::with_capacity(buffer.remaining());
         let read =
             world.network.borrow_mut().poll_read(world, self.reader.end, &mut received, context);
         read.map_ok(|_| buffer.put_slice(&received))

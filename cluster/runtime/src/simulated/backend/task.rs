@@ -72,7 +72,8 @@ impl<T> NodeFuture<T> {
     /// Wraps a future that will run on the current node.
     #[track_caller]
     pub(crate) fn new(future: impl Future<Output = T> + 'static) -> NodeFuture<T> {
-        let (node, file) = (world().this_node(), Location::caller().file());
+        let node = world().this_node();
+        let file = Location::caller().file();
         let counts = &mut *node.task_counts.borrow_mut();
         let known = counts.iter().position(|(known, _)| std::ptr::eq(*known, file));
         let origin = known.unwrap_or_else(|| {

@@ -143,8 +143,10 @@ impl Route {
 
 impl Routes {
     pub(super) fn new(seed: u64) -> Routes {
-        let (default, stats) = (Link::default(), Stats::default());
-        let (states, blocked_counts) = (Vec::new(), Vec::new());
+        let default = Link::default();
+        let stats = Stats::default();
+        let states = Vec::new();
+        let blocked_counts = Vec::new();
         Routes { seed, default, loopback: Link::loopback(), states, blocked_counts, stats }
     }
 

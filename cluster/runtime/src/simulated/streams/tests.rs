@@ -46,7 +46,8 @@ fn draws_stay_within_their_bounds_and_reach_them() {
 #[test]
 fn window_does_not_depend_on_earlier_draws() {
     let windowed = || WindowedStream::new(1, Purpose::Network, 2);
-    let (mut busy, mut idle) = (windowed(), windowed());
+    let mut busy = windowed();
+    let mut idle = windowed();
     let early: Vec<u64> = (0..100).map(|_| busy.at(1_000).next_u64()).collect();
     assert_ne!(early[0], early[1], "the stream advances within a window");
     for at_ns in [5_000_000, 9_000_000] {

@@ -48,8 +48,10 @@ pub(crate) fn check_scrub(encoding: Encoding, seed: u64) -> Result<u64, String> 
 /// Checks that an intact log triggers no index walk, and that torn tails are not reported as lost
 /// data. Counts the checked segments in `Coverage::points`.
 pub(crate) fn check_intact(encoding: Encoding, seed: u64) -> Result<Coverage, String> {
-    let (mut random, mut disk) = (Random::new(seed), MemoryDisk::new());
-    let (mut journal, mut work) = (Journal::default(), Coverage::default());
+    let mut random = Random::new(seed);
+    let mut disk = MemoryDisk::new();
+    let mut journal = Journal::default();
+    let mut work = Coverage::default();
     for run in 0..8 {
         let fail = |error: String| format!("{encoding:?}, seed {seed}, run {run}: {error}");
         let mut kv = KvModel::open(encoding, &disk, journal).map_err(fail)?.ok_or("no power")?;
@@ -127,7 +129,9 @@ fn corrupt(disk: &MemoryDisk, kv: &KvModel, random: &mut Random) -> Option<Strin
 impl KvModel {
     /// Runs one pass and repairs lost values from the journal. Returns their number.
     fn scrub(&mut self, random: &mut Random) -> Result<u64, String> {
-        let (mut count, mut pages, mut breaks_replay) = (0, 0, false);
+        let mut count = 0;
+        let mut pages = 0;
+        let mut breaks_replay = false;
         let mut pass = Pass::begin(&self.engine, &self.store);
         while let Some(mut check) = pass.next(&self.engine, &self.store) {
             self.check_segment(&mut check)?;
@@ -195,8 +199,9 @@ impl KvModel {
         if self.engine.free_space() < compaction::HEADROOM_MOVE_SEGMENTS * SEGMENT_SIZE {
             return Err("no headroom for the repair".to_owned());
         }
-        let (engine, store, entry) =
-            (&mut self.engine, &mut self.store, (&lost.key[..], &value[..]));
+        let engine = &mut self.engine;
+        let store = &mut self.store;
+        let entry = (&lost.key[..], &value[..]);
         compaction::copy_to_cold(engine, store, number as u32, lost.slot, entry, lost.home)
             .map(drop)
             .map_err(|error| error.to_string())

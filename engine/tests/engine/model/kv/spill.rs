@@ -12,8 +12,10 @@ use crate::model::{Encoding, Random};
 /// bucket's pages, despite writes, compaction and checkpoints, and that spilling does not affect
 /// recovery. Returns the number of reloaded keys.
 pub(crate) fn check_spill(encoding: Encoding, seed: u64) -> Result<u64, String> {
-    let (mut random, mut disk) = (Random::new(seed), MemoryDisk::new());
-    let (mut journal, mut count) = (Journal::default(), 0);
+    let mut random = Random::new(seed);
+    let mut disk = MemoryDisk::new();
+    let mut journal = Journal::default();
+    let mut count = 0;
     for run in 0..6 {
         let fail = |error: String| format!("{encoding:?}, seed {seed}, run {run}: {error}");
         let mut kv = KvModel::open(encoding, &disk, journal).map_err(fail)?.ok_or("no power")?;
@@ -37,7 +39,8 @@ pub(crate) fn check_spill(encoding: Encoding, seed: u64) -> Result<u64, String> 
 
 impl KvModel {
     fn spill(&mut self) {
-        let (budget, live) = (self.store.memory_bytes_max(), self.store.live().clone());
+        let budget = self.store.memory_bytes_max();
+        let live = self.store.live().clone();
         self.store.set_memory_bytes_max(0);
         self.store.set_memory_bytes_max(budget);
         self.store.spill(usize::MAX, |_| false);
@@ -110,7 +113,8 @@ impl KvModel {
                 return Err(format!("{key:?} is {found:?}, not version {version}"));
             }
         }
-        let (count, wanted) = (self.store.len(), all.len());
+        let count = self.store.len();
+        let wanted = all.len();
         if count == wanted {
             Ok(())
         } else {

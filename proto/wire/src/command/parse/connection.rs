@@ -104,7 +104,10 @@ fn kill_filter<'a>(args: Args<'a>) -> Result<KillFilter<'a>, CommandError> {
     if args.count() == 3 {
         return Ok(KillFilter::AddressOnly(args.arg(2)?));
     }
-    let (mut id, mut address, mut local_address, mut user) = (None, None, None, None);
+    let mut id = None;
+    let mut address = None;
+    let mut local_address = None;
+    let mut user = None;
     let mut skip_me = true;
     let mut index = 2;
     while index < args.count() {

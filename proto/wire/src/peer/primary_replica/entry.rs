@@ -219,7 +219,8 @@ impl<'a> Entries<'a> {
 
     fn read(&mut self) -> Option<(u16, Entry<'a>)> {
         let [tag, a, b, c, d] = self.array()?;
-        let (keyspace, first) = (u16::from_le_bytes([a, b]), u16::from_le_bytes([c, d]));
+        let keyspace = u16::from_le_bytes([a, b]);
+        let first = u16::from_le_bytes([c, d]);
         let entry = match tag {
             PUT | PUT_EXPIRING | PUT_TYPED => {
                 let key = self.0.split_off(..usize::from(first))?;
@@ -237,7 +238,8 @@ impl<'a> Entries<'a> {
                 Entry::Table { shard: first, id, change: TableChange::take(&mut self.0)? }
             }
             PART => {
-                let (index, is_last) = (u32::from_le_bytes(self.array()?), self.array()? != [0]);
+                let index = u32::from_le_bytes(self.array()?);
+                let is_last = self.array()? != [0];
                 Entry::Part { shard: first, index, is_last, entries: take_sized(&mut self.0)? }
             }
             MARK => {
@@ -300,7 +302,8 @@ impl<'a> Iterator for Entries<'a> {
 #[inline]
 fn put_start(tag: u8, keyspace: u16, first: usize, target: &mut BytesMut) {
     let first = u16::try_from(first).expect("the parser limits the size of a key");
-    let ([a, b], [c, d]) = (keyspace.to_le_bytes(), first.to_le_bytes());
+    let [a, b] = keyspace.to_le_bytes();
+    let [c, d] = first.to_le_bytes();
     target.extend_from_slice(&[tag, a, b, c, d]);
 }
 

@@ -21,13 +21,16 @@ pub(super) fn requests(body: &Bytes) -> Option<RequestsBody> {
     let mut requests = Vec::with_capacity(count);
     for _ in 0..count {
         let mut fields = Fields(frame.bytes(2)?);
-        let (id, keyspace) = (fields.number(1)?, fields.number(2)?.try_into().ok()?);
-        let (shard, epoch) = (fields.number(3)?.try_into().ok()?, fields.number(4)?);
+        let id = fields.number(1)?;
+        let keyspace = fields.number(2)?.try_into().ok()?;
+        let shard = fields.number(3)?.try_into().ok()?;
+        let epoch = fields.number(4)?;
         let mut arguments = Vec::with_capacity(fields.count(5));
         while !fields.0.is_empty() {
             arguments.push(body.slice_ref(fields.bytes(5)?));
         }
-        let (commands, watches) = (Vec::new(), Vec::new());
+        let commands = Vec::new();
+        let watches = Vec::new();
         requests.push(Request { id, keyspace, shard, epoch, arguments, commands, watches });
     }
     let settled_below = if frame.0.is_empty() { None } else { Some(frame.number(3)?) };
@@ -36,11 +39,13 @@ pub(super) fn requests(body: &Bytes) -> Option<RequestsBody> {
 
 pub(super) fn responses(body: &Bytes) -> Option<Responses> {
     let mut frame = Fields(body);
-    let (run_id, count) = (frame.run_id()?, frame.count(3));
+    let run_id = frame.run_id()?;
+    let count = frame.count(3);
     let mut responses = Vec::with_capacity(count);
     for _ in 0..count {
         let mut fields = Fields(frame.bytes(3)?);
-        let (id, reply) = (fields.number(1)?, fields.bytes(2)?);
+        let id = fields.number(1)?;
+        let reply = fields.bytes(2)?;
         responses.push(fields.0.is_empty().then(|| Response { id, reply: body.slice_ref(reply) })?);
     }
     let map_epoch = frame.number(2)?;
@@ -113,7 +118,8 @@ mod tests {
 
     #[test]
     fn a_result_equals_that_of_the_generated_decoder() {
-        let (mut asked, mut answered) = (FrameBuilder::requests(7), FrameBuilder::responses(7));
+        let mut asked = FrameBuilder::requests(7);
+        let mut answered = FrameBuilder::responses(7);
         for (id, value) in [(0, &b""[..]), (300, b"value"), (u64::MAX, &[1; 130])] {
             let arguments = [&b"SET"[..], b"key", value].map(Bytes::from_static);
             asked.add_request(id, 2, id as u16, id, &EncodedWork::of_list(List::of(&arguments)));

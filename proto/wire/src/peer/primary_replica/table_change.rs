@@ -78,7 +78,8 @@ impl<'a> TableChange<'a> {
             (1, version) => TableChange::Open { version },
             (2, number) => TableChange::Put { number, bytes: take_sized(rest)? },
             (3, number) => {
-                let (start, end) = (rest.try_get_u32_le().ok()?, rest.try_get_u32_le().ok()?);
+                let start = rest.try_get_u32_le().ok()?;
+                let end = rest.try_get_u32_le().ok()?;
                 TableChange::Splice { number, start, end, bytes: take_sized(rest)? }
             }
             (4, number) => TableChange::Delete { number },

@@ -99,7 +99,8 @@ fn only_decode_any_accepts_these_frames() {
 #[test]
 fn built_frames_decode_to_their_messages() {
     let mut built = [FrameBuilder::requests(5), FrameBuilder::responses(5)];
-    let (mut requests, mut responses) = (vec![], vec![]);
+    let mut requests = vec![];
+    let mut responses = vec![];
     for (id, size) in [(0, 0), (127, 127), (128, 128), (u64::MAX, 16_384)] {
         let arguments = vec![Bytes::from("GET"), vec![b'k'; size].into()];
         let work = EncodedWork::of_command(&crate::arguments::Arguments::from_bytes(&arguments));

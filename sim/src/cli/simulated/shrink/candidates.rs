@@ -57,12 +57,15 @@ pub(super) fn sample_candidate(large: &Repro, random: &mut Random) -> Repro {
     }
     let record = requests.iter().map(|record| Duration::from_nanos(record.at_ns));
     let times = record.chain(plan.faults.iter().map(|planned| planned.at));
-    let (first, last) = (times.clone().min(), times.max());
+    let first = times.clone().min();
+    let last = times.max();
     let end = plan.duration.min(last.unwrap_or_default() + 3 * GRACE);
-    let (requests, ends) =
-        (Some(requests), (is_history_violation || large.until.is_some()).then_some(end + GRACE));
-    let (oracle, planted) = (large.oracle.clone(), large.planted.clone());
-    let (says, commit) = (large.says.clone(), large.commit.clone());
+    let requests = Some(requests);
+    let ends = (is_history_violation || large.until.is_some()).then_some(end + GRACE);
+    let oracle = large.oracle.clone();
+    let planted = large.planted.clone();
+    let says = large.says.clone();
+    let commit = large.commit.clone();
     let mut small =
         Repro { oracle, says, commit, planted, hash: None, plan, requests, until: ends };
     disable_idle_workloads(&mut small);

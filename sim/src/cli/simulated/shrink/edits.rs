@@ -55,7 +55,8 @@ fn retain_workloads(knobs: &mut Knobs, is_kept: impl Fn(Role) -> bool) {
 
 /// Returns every variant in which one pipeline has one command less.
 pub(super) fn shorter_pipelines(repro: &Repro) -> impl Iterator<Item = Repro> + use<> {
-    let (repro, mut edits) = (repro.clone(), Vec::new());
+    let repro = repro.clone();
+    let mut edits = Vec::new();
     for (place, record) in repro.requests.iter().flatten().enumerate() {
         let shorter = (0..).map_while(|index| record.op()?.without(index));
         edits.extend(shorter.map(|op| (place, op)));

@@ -78,7 +78,8 @@ fn replace_one(requests: &mut [DecisionRecord], large: &Repro, random: &mut Rand
 fn stretch(requests: &mut [DecisionRecord], random: &mut Random) {
     let Some(last) = requests.len().checked_sub(1) else { return };
     let place = if random.coin() { last } else { random.below(last as u64 + 1) as usize };
-    let (pivot_ns, percent) = (requests[place].at_ns, random.between(50, 150));
+    let pivot_ns = requests[place].at_ns;
+    let percent = random.between(50, 150);
     for record in &mut requests[..place] {
         record.at_ns =
             pivot_ns.saturating_sub(pivot_ns.saturating_sub(record.at_ns) * percent / 100);

@@ -24,7 +24,8 @@ impl DiskImage {
     /// Returns the block at `offset` as it was before its last write, provided that later writes
     /// make the missing write detectable.
     pub fn earlier_block(&self, area: Area, offset: u64) -> Option<[u8; BLOCK_SIZE]> {
-        let (area_image, block) = (self.areas.get(&area)?, offset / BLOCK_SIZE as u64);
+        let area_image = self.areas.get(&area)?;
+        let block = offset / BLOCK_SIZE as u64;
         let is_detectable =
             area_image.flushed_by.get(block)? + FLUSHES_BEHIND_MIN < self.flush_count;
         let earlier = || area_image.previous.get(block).cloned().unwrap_or_default().whole();

@@ -97,7 +97,8 @@ async fn write_in_partition(world: &World, round: usize) -> Result<(), String> {
     for _ in 0..WRITES_PER_PARTITION {
         let side = random.below(sessions.len() as u64) as usize;
         let (node, session) = &mut sessions[side];
-        let (verb, reach) = (draw_write(&mut random), Reach::Isolated(*node));
+        let verb = draw_write(&mut random);
+        let reach = Reach::Isolated(*node);
         let operand = 100 * random.between(GROUPS.start, GROUPS.end - 1) + 10 * random.below(8);
         let reply = write(world, session, reach, verb, operand).await;
         let reply =
@@ -143,7 +144,8 @@ pub(super) async fn converge(world: &World, groups: Range<u64>) -> bool {
 }
 
 async fn read_all(world: &World, node: NodeIndex, groups: Range<u64>) -> Option<Vec<Reply>> {
-    let (mut session, mut replies) = (connect(world, node).await, Vec::new());
+    let mut session = connect(world, node).await;
+    let mut replies = Vec::new();
     for (group, key) in groups.flat_map(|group| (0..KEYS.len()).map(move |key| (group, key))) {
         replies.push(read(world, &mut session, Reach::One, group, key).await?.into_result().ok()?);
     }

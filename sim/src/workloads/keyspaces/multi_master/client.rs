@@ -40,7 +40,8 @@ impl Client {
         step: &str,
     ) -> Option<()> {
         let mut parts = step.split(' ');
-        let (level, key) = (parts.next()?, (keyspace, parts.next()?.parse().ok()?));
+        let level = parts.next()?;
+        let key = (keyspace, parts.next()?.parse().ok()?);
         if ask(world, session, words(&format!("CONSISTENCY {level}"))).await? != Reply::OK {
             return None;
         }

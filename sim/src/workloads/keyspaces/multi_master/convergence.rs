@@ -70,7 +70,8 @@ fn check_work(world: &World) {
         return;
     }
     let shared = &world.keyspaces.borrow().multi_master;
-    let (writes, conflicts) = (shared.acknowledged_count, shared.conflict_count);
+    let writes = shared.acknowledged_count;
+    let conflicts = shared.conflict_count;
     let work = format!(
         "multi-master clients had {writes} acknowledged writes and {conflicts} reads with siblings"
     );

@@ -40,7 +40,8 @@ impl Start {
 
 pub(super) async fn send(world: &World, session: &mut Session, step: &str, key: Key) -> Checked {
     let (verb, ttl) = step.split_once(':').unwrap_or((step, ""));
-    let (start, name) = (Start::now(world), format!("key:{}", key.1));
+    let start = Start::now(world);
+    let name = format!("key:{}", key.1);
     let changed = match verb {
         "GET" | "SCAN" => 0..0,
         "FLUSHDB" => REGISTERS.start..TIMED.end,

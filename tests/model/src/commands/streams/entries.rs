@@ -99,7 +99,8 @@ pub(super) fn range(it: &mut Evaluation<'_>, words: &Words, is_reversed: bool) -
 }
 
 pub(super) fn set_id(it: &mut Evaluation<'_>, words: &Words) -> Outcome {
-    let (id, options) = (ids::exact(&words[1])?, Options::parse(&words[2..], SET_ID_OPTIONS)?);
+    let id = ids::exact(&words[1])?;
+    let options = Options::parse(&words[2..], SET_ID_OPTIONS)?;
     let mut counts = options.integers("ENTRIESADDED")?;
     let mut deleted = ids::of_option(&options, "MAXDELETEDID")?;
     require(counts.iter().all(|count| 0 <= *count) && deleted.iter().all(|one| *one <= id))?;

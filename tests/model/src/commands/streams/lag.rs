@@ -40,6 +40,7 @@ fn position(it: &mut Evaluation<'_>, stream: &Stream, id: Id) -> Option<i64> {
     {
         return None;
     }
-    let (first, removed) = (stream.first_id(), stream.added_count - stream.entries.len() as i64);
+    let first = stream.first_id();
+    let removed = stream.added_count - stream.entries.len() as i64;
     (id <= first && stream.max_deleted_id < first).then_some(removed + i64::from(id == first))
 }

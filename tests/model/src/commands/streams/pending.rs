@@ -34,7 +34,8 @@ pub(super) fn list(it: &mut Evaluation<'_>, words: &Words) -> Outcome {
     // Words after the consumer are ignored, up to the length of the longest form.
     require(words.len() <= 8)?;
     let [start, end, count, rest @ ..] = rest else { return Err(Rejected) };
-    let (range, count) = (ids::start(start)?..=ids::end(end)?, integer(count)?.max(0));
+    let range = ids::start(start)?..=ids::end(end)?;
+    let count = integer(count)?.max(0);
     let (_, group) = load_group(it, &words[0], &words[1])?;
     let found = group.pending.into_iter().filter(|(id, pending)| {
         range.contains(id)
@@ -42,8 +43,8 @@ pub(super) fn list(it: &mut Evaluation<'_>, words: &Words) -> Outcome {
             && rest.first().is_none_or(|consumer| *consumer == pending.consumer)
     });
     Ok(array(found.take(count as usize).map(|(id, pending)| {
-        let (idle, count) =
-            (idle_reply(pending.idle_ms), Expected::integer(pending.delivery_count));
+        let idle = idle_reply(pending.idle_ms);
+        let count = Expected::integer(pending.delivery_count);
         array([id_reply(id), Expected::bulk(pending.consumer), idle, count])
     })))
 }
@@ -52,7 +53,8 @@ pub(super) fn claim(it: &mut Evaluation<'_>, words: &Words) -> Outcome {
     let (stream, mut group) = load_group(it, &words[0], &words[1])?;
     let named: Vec<Id> = words[4..].iter().map_while(|word| ids::exact(word).ok()).collect();
     let options = Options::parse(&words[4 + named.len()..], CLAIM_OPTIONS)?;
-    let (idle_min, idle_ms) = (integer(&words[3])?, idle_ms(&options, it.time.now.latest_ms)?);
+    let idle_min = integer(&words[3])?;
+    let idle_ms = idle_ms(&options, it.time.now.latest_ms)?;
     let retry_count = options.integers("RETRYCOUNT")?.pop().filter(|count| 0 <= *count);
     group.last_id =
         ids::of_option(&options, "LASTID")?.pop().unwrap_or_default().max(group.last_id);
@@ -77,14 +79,16 @@ pub(super) fn claim(it: &mut Evaluation<'_>, words: &Words) -> Outcome {
 }
 
 pub(super) fn auto_claim(it: &mut Evaluation<'_>, words: &Words) -> Outcome {
-    let (idle_min, start) = (integer(&words[3])?, ids::start(&words[4])?);
+    let idle_min = integer(&words[3])?;
+    let start = ids::start(&words[4])?;
     let options = Options::parse(&words[5..], AUTO_CLAIM_OPTIONS)?;
     let mut counts = options.integers("COUNT")?;
     require(counts.iter().all(|count| 0 < *count))?;
     let count = counts.pop().unwrap_or(AUTO_CLAIM_COUNT_DEFAULT) as usize;
     let (stream, mut group) = load_group(it, &words[0], &words[1])?;
     let mut candidates = group.pending.clone().split_off(&start).into_iter();
-    let (mut claimed, mut deleted) = (Vec::new(), Vec::new());
+    let mut claimed = Vec::new();
+    let mut deleted = Vec::new();
     for (id, pending) in candidates.by_ref().take(count.saturating_mul(AUTO_CLAIM_SCAN_FACTOR)) {
         if !stream.entries.contains_key(&id) {
             group.pending.remove(&id);

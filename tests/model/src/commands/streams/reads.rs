@@ -23,7 +23,8 @@ struct Request<'a> {
 }
 
 pub(super) fn read(it: &mut Evaluation<'_>, words: &Words) -> Outcome {
-    let (request, mut replies) = (Request::parse(words)?, Vec::new());
+    let request = Request::parse(words)?;
+    let mut replies = Vec::new();
     require(request.group.is_none() && !request.is_no_ack)?;
     for (key, id) in request.keys.iter().zip(request.ids) {
         let stream = load(it, key)?.unwrap_or_default();
@@ -45,7 +46,9 @@ pub(super) fn read(it: &mut Evaluation<'_>, words: &Words) -> Outcome {
 pub(super) fn read_group(it: &mut Evaluation<'_>, words: &Words) -> Outcome {
     let request = Request::parse(words)?;
     let name = request.group.ok_or(Rejected)?;
-    let (mut loaded, mut reads, mut replies) = (BTreeMap::new(), Vec::new(), Vec::new());
+    let mut loaded = BTreeMap::new();
+    let mut reads = Vec::new();
+    let mut replies = Vec::new();
     for (key, id) in request.keys.iter().zip(request.ids) {
         loaded.insert(key, load_group(it, key, name)?);
         reads.push((key, (id != b">").then(|| ids::exact(id)).transpose()?));
@@ -75,8 +78,8 @@ pub(super) fn read_group(it: &mut Evaluation<'_>, words: &Words) -> Outcome {
 
 impl Request<'_> {
     fn parse(words: &Words) -> Result<Request<'_>, Failure> {
-        let (mut request, mut words) =
-            (Request { count: usize::MAX, ..Request::default() }, words.iter());
+        let mut request = Request { count: usize::MAX, ..Request::default() };
+        let mut words = words.iter();
         let mut next = || words.next().map(Vec::as_slice).ok_or(Rejected);
         loop {
             match &next()?.to_ascii_uppercase()[..] {

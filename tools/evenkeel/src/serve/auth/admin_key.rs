@@ -26,7 +26,8 @@ pub(super) fn load(path: &Path) -> Result<KeyHash, Failure> {
 /// Gives the gateway the file's current key. A file that is missing or invalid has none.
 pub(super) async fn watch(path: Option<&Path>, gateway: &Gateway) -> Infallible {
     let Some(path) = path else { return std::future::pending().await };
-    let (file, mut has_warned) = (path.display(), false);
+    let file = path.display();
+    let mut has_warned = false;
     loop {
         sleep(FILE_POLL_INTERVAL).await;
         let owned = path.to_owned();

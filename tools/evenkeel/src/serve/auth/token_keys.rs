@@ -60,7 +60,8 @@ pub(super) async fn watch(jwt: &Jwt, gateway: &Gateway) -> Infallible {
             source.apply(&path.display().to_string(), on_thread(move || read(&owned)).await);
         },
         (None, Some(url)) => loop {
-            let (owned, settings) = (url.clone(), jwt.clone());
+            let owned = url.clone();
+            let settings = jwt.clone();
             source.apply(url, on_thread(move || jwks::fetch(&owned, &settings)).await);
             let interval = Duration::from_millis(jwt.jwks_refresh_ms);
             sleep(FETCH_PAUSE.min(interval)).await;
@@ -82,7 +83,8 @@ struct Source<'a> {
 
 impl Source<'_> {
     fn apply(&mut self, source: &str, result: io::Result<TokenKeys>) {
-        let (error, keys) = (result.as_ref().err().map(ToString::to_string), result.ok());
+        let error = result.as_ref().err().map(ToString::to_string);
+        let keys = result.ok();
         let count = keys.as_ref().map(TokenKeys::count);
         if self.gateway.set_token_keys(keys) || error.is_none() && self.last_error.is_some() {
             info!(

@@ -93,7 +93,8 @@ impl RotatingFile {
     ) -> Result<Option<RotatingFile>, Failure> {
         let Some(path) = settings.path.clone() else { return Ok(None) };
         let file = Some(open(&path).map_err(|error| failure(name, &path).because(&error))?);
-        let (size_max, count_max) = (settings.size_max.0, settings.count_max);
+        let size_max = settings.size_max.0;
+        let count_max = settings.count_max;
         Ok(Some(RotatingFile { path, size_max, count_max, formatter, file }))
     }
 

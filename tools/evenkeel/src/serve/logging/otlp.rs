@@ -74,7 +74,8 @@ impl Otlp {
             scope: Some(Scope { name: records[0].target.to_owned() }),
             log_records: records.iter().map(|record| log_record(record)).collect(),
         });
-        let (resource, scope_logs) = (Some(self.resource.clone()), scope_logs.collect());
+        let resource = Some(self.resource.clone());
+        let scope_logs = scope_logs.collect();
         ExportRequest { resource_logs: vec![ResourceLogs { resource, scope_logs }] }.encode_to_vec()
     }
 }

@@ -135,13 +135,16 @@ impl fmt::Display for Value {
 
 impl Formatter {
     pub(super) fn new(config: &Config) -> Formatter {
-        let (node, cluster) = (config.node.name.clone(), config.cluster.id);
+        let node = config.node.name.clone();
+        let cluster = config.cluster.id;
         Formatter { format: config.log.format, node, cluster }
     }
 
     /// Returns the record's line, with its line feed. `has_colour` is for terminals.
     pub(super) fn line(&self, record: &Record, has_colour: bool) -> String {
-        let (time, level, body) = (record.timestamp(), record.level.as_str(), self.body(record));
+        let time = record.timestamp();
+        let level = record.level.as_str();
+        let body = self.body(record);
         let colour = match record.level {
             Level::ERROR => 31,
             Level::WARN => 33,
@@ -169,7 +172,8 @@ impl Formatter {
     }
 
     fn text(&self, record: &Record) -> String {
-        let (Formatter { node, cluster, .. }, Record { target, message, .. }) = (self, record);
+        let Formatter { node, cluster, .. } = self;
+        let Record { target, message, .. } = record;
         let mut text = format!("{target}: [node={node} cluster={cluster}] {message}");
         for (name, value) in &record.fields {
             let _infallible = match value {

@@ -142,7 +142,8 @@ impl Sink {
             queue = waited.unwrap_or_else(PoisonError::into_inner).0;
         }
         queue.is_writing = true;
-        let (mut batch, size) = (Vec::new(), queue.size);
+        let mut batch = Vec::new();
+        let size = queue.size;
         while batch.len() < count_max && size - queue.size < BATCH_SIZE_MAX {
             let Some(record) = queue.pop() else { break };
             batch.push(record);
@@ -220,7 +221,8 @@ impl Writer {
     }
 
     fn report_dropped_lines(&mut self) {
-        let (sink, count) = (self.sink.name, self.sink.dropped_count() - self.reported_count);
+        let sink = self.sink.name;
+        let count = self.sink.dropped_count() - self.reported_count;
         if count > 0 && is_due(&mut self.drop_report_us) {
             self.reported_count += count;
             match sink {

@@ -45,7 +45,8 @@ impl<'a> File<'a> {
     }
 
     fn unusable(&self, reason: impl Display) -> Failure {
-        let (path, key) = (self.path.display(), self.key);
+        let path = self.path.display();
+        let key = self.key;
         Failure::new(Exit::Usage, format!("cannot use `{path}` (`tls.{key}`): {reason}"))
     }
 }

@@ -166,7 +166,8 @@ mod tests {
 
     fn row(bug: &str, seeds: Option<u64>) -> Row {
         let find = |seeds| {
-            let (scenario, oracle) = ("grace".to_owned(), "one-lease-at-a-time".to_owned());
+            let scenario = "grace".to_owned();
+            let oracle = "one-lease-at-a-time".to_owned();
             Ok(Detection { seed: seeds, seeds, scenario, oracle })
         };
         let took = Duration::from_millis(1_500);

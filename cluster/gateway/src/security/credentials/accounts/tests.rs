@@ -9,7 +9,8 @@ const FORMAT_1: &str = concat!(
 );
 
 fn key(created_at_ms: u64, expires_at_ms: Option<u64>) -> StoredKey {
-    let (user, description) = ("shop".to_owned(), String::new());
+    let user = "shop".to_owned();
+    let description = String::new();
     StoredKey { user, description, hash: KeyHash::of(b""), created_at_ms, expires_at_ms }
 }
 
@@ -38,7 +39,8 @@ fn expired_keys_make_room_at_the_limit() {
 #[test]
 fn a_document_that_exceeds_one_value_is_refused() {
     let mut accounts = Accounts::default();
-    let (keyspace, prefix) = ("*".to_owned(), "x".repeat(TEXT_SIZE_MAX));
+    let keyspace = "*".to_owned();
+    let prefix = "x".repeat(TEXT_SIZE_MAX);
     let grants = vec![Grant { permissions: vec![Permission::Read], keyspace, prefix }; 64];
     (0..60).for_each(|number| accounts.set_role(&format!("role{number}"), &grants).unwrap());
     assert_eq!(accounts.encode_checked().unwrap_err().code, Code::FailedPrecondition);

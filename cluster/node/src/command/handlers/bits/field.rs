@@ -38,7 +38,9 @@ enum Overflow {
 
 /// Parses the arguments of `BITFIELD`, which start with the key.
 pub(super) fn parse(arguments: List<'_>) -> Result<Vec<Operation>, CommandError> {
-    let (mut operations, mut overflow, mut at) = (Vec::new(), Overflow::Wrap, 1);
+    let mut operations = Vec::new();
+    let mut overflow = Overflow::Wrap;
+    let mut at = 1;
     while at < arguments.count() {
         let verb = keyword(arguments, at, &["get", "set", "incrby", "overflow"])?;
         if verb == "overflow" {
@@ -112,7 +114,8 @@ impl Operation {
 
     /// Returns the reply, which is `None` after a refused overflow. `value` must cover a written field.
     pub(super) fn apply(&self, value: &mut [u8]) -> Option<i64> {
-        let (field, old) = (self.field, self.field.read(value));
+        let field = self.field;
+        let old = self.field.read(value);
         let Some((change, overflow)) = self.change else { return Some(old) };
         let exact = match change {
             // Redis takes a negative number for a very large one.
@@ -148,7 +151,8 @@ impl Field {
     /// Stores the low bits of `number`.
     fn write(self, value: &mut [u8], number: u64) {
         for (shift, at) in (self.offset..self.offset + self.width).rev().enumerate() {
-            let (byte, mask) = (&mut value[at / 8], 0x80 >> (at % 8));
+            let byte = &mut value[at / 8];
+            let mask = 0x80 >> (at % 8);
             *byte = if number >> shift & 1 == 1 { *byte | mask } else { *byte & !mask };
         }
     }

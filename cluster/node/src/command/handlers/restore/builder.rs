@@ -106,7 +106,8 @@ impl PartBuilder {
 
     /// Adds a consumer group to a stream.
     pub fn add_group(&mut self, name: Vec<u8>, last: EntryId, read_count: Option<u64>) {
-        let (number, last_id) = (self.state.next_number(), Id::new(last.0, last.1));
+        let number = self.state.next_number();
+        let last_id = Id::new(last.0, last.1);
         self.group = Group { name: name.into(), number, last_id, read_count };
         self.push(self.group.export());
     }
@@ -136,14 +137,16 @@ impl PartBuilder {
 
     /// Returns the parts that are due. Once the collection `is_complete`, those are all that remain.
     pub fn take(&mut self, is_complete: bool) -> Vec<OwnedCommand> {
-        let (mut parts, kind) = (Vec::new(), self.head.kind);
+        let mut parts = Vec::new();
+        let kind = self.head.kind;
         if !is_complete && self.waiting_size < SORTED_SIZE_MAX {
             return parts;
         } else if PART_LEN_MAX < self.waiting.len() && matches!(kind, Kind::Hash | Kind::Set) {
             self.waiting.make_contiguous().sort_by_cached_key(|it| it.0.order());
         }
         // The last part must have an element, unless it is the only part of a stream.
-        let (len, kept) = (self.offset + self.waiting.len(), usize::from(!is_complete));
+        let len = self.offset + self.waiting.len();
+        let kept = usize::from(!is_complete);
         while kept < self.waiting.len() || kind == Kind::Stream && len == 0 && parts.is_empty() {
             let mut size = 0;
             let fitting =

@@ -28,7 +28,8 @@ pub struct StringParts {
 
 impl StringParts {
     pub fn new(key: &[u8], bytes: Vec<u8>, expires_at_ms: u64, if_absent: bool) -> StringParts {
-        let (key, bytes) = (Bytes::copy_from_slice(key), bytes.into());
+        let key = Bytes::copy_from_slice(key);
+        let bytes = bytes.into();
         StringParts { key, bytes, expires_at_ms, if_absent, offset: None }
     }
 
@@ -61,7 +62,8 @@ impl Iterator for StringParts {
     type Item = OwnedCommand;
 
     fn next(&mut self) -> Option<OwnedCommand> {
-        let (offset, size) = (self.offset.unwrap_or(0), self.bytes.len());
+        let offset = self.offset.unwrap_or(0);
+        let size = self.bytes.len();
         if self.offset == Some(size) {
             return None;
         }
@@ -83,8 +85,9 @@ pub(super) fn restore_part<'a>(
     evaluation: &mut Evaluation<'_, 'a>,
     arguments: List<'a>,
 ) -> EvalResult<'a> {
-    let (part, start, bytes) =
-        (Part::of(arguments)?, number(arguments, 6)?, argument(arguments, 7)?);
+    let part = Part::of(arguments)?;
+    let start = number(arguments, 6)?;
+    let bytes = argument(arguments, 7)?;
     let end = start + bytes.len();
     if arguments.count() != 8 || start < part.offset || part.len < end {
         return Err(CommandError::Syntax.into());

@@ -82,7 +82,8 @@ fn parse<'v, 'a>(
     let mut request = Request { operands, aggregate: sum, has_scores: false, limit: 0 };
     let mut rest = index + 1 + count..arguments.count();
     while let Some(at) = rest.next() {
-        let (left, mut next) = (rest.len(), || rest.next().ok_or(CommandError::Syntax));
+        let left = rest.len();
+        let mut next = || rest.next().ok_or(CommandError::Syntax);
         match keyword(arguments, at, options)? {
             "withscores" => request.has_scores = true,
             "limit" => {

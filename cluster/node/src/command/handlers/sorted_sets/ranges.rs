@@ -90,8 +90,12 @@ pub(super) fn store<'a>(
 
 impl Query {
     fn parse(arguments: List<'_>, stores: bool, order: Option<(By, End)>) -> Result<Query> {
-        let (first, (mut by, mut end)) = (1 + usize::from(stores), order.unzip());
-        let (mut at, mut has_scores, mut offset, mut count) = (first + 2, false, 0, -1);
+        let first = 1 + usize::from(stores);
+        let (mut by, mut end) = order.unzip();
+        let mut at = first + 2;
+        let mut has_scores = false;
+        let mut offset = 0;
+        let mut count = -1;
         while at < arguments.count() {
             match keyword(arguments, at, &["withscores", "limit", "rev", "byscore", "bylex"])? {
                 "withscores" if !stores => has_scores = true,
@@ -106,7 +110,8 @@ impl Query {
             }
             at += 1;
         }
-        let (by, end) = (by.unwrap_or(By::Rank), end.unwrap_or(End::First));
+        let by = by.unwrap_or(By::Rank);
+        let end = end.unwrap_or(End::First);
         if count != -1 && by == By::Rank {
             return Err(rejected(
                 "ERR syntax error, LIMIT is only supported in combination with either BYSCORE or BYLEX",
@@ -193,7 +198,8 @@ impl Boundary {
 
 /// Searches by halves until the remaining members have one score.
 fn rank_of_name(set: &mut Collection<'_, '_>, name: &[u8]) -> Result<usize> {
-    let (mut start, mut end) = (0, set.len());
+    let mut start = 0;
+    let mut end = set.len();
     while start < end {
         let middle = start.midpoint(end);
         let found = each([start, middle, end - 1], |rank| Ok(set.read(rank..rank + 1)?.remove(0)))?;

@@ -151,8 +151,9 @@ pub(super) fn claim_idle<'a>(
     arguments: List<'a>,
 ) -> EvalResult<'a> {
     let mut claim = Claim::new(arguments, "XAUTOCLAIM", evaluation.now_ms)?;
-    let (ids, mut count, mut at) =
-        (parse_interval(argument(arguments, 4)?, b"+")?, COUNT_DEFAULT, 5);
+    let ids = parse_interval(argument(arguments, 4)?, b"+")?;
+    let mut count = COUNT_DEFAULT;
+    let mut at = 5;
     while at < arguments.count() {
         match keyword(arguments, at, &["count", "justid"])? {
             "count" => {
@@ -170,7 +171,10 @@ pub(super) fn claim_idle<'a>(
     let ranks = first(stream.pending_ranks(&group, None, ids)?, examined_max + 1);
     let candidates = stream.pending_at(&group, ranks)?;
     let mut member = Member::join(stream, group, argument(arguments, 2)?)?;
-    let (mut claimed, mut deleted, mut size, mut cursor) = (Vec::new(), Vec::new(), 0, None);
+    let mut claimed = Vec::new();
+    let mut deleted = Vec::new();
+    let mut size = 0;
+    let mut cursor = None;
     each(candidates.iter().map(|it| it.id).enumerate(), |(index, id)| {
         let result_count = claimed.len() + deleted.len();
         if cursor.is_some()

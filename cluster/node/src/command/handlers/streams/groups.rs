@@ -121,7 +121,8 @@ pub(super) fn create<'a>(
     if 7 < arguments.count() {
         return Err(bad_subcommand(arguments, "XGROUP"));
     }
-    let (name, id) = (new_name(argument(arguments, 2)?)?, argument(arguments, 3)?);
+    let name = new_name(argument(arguments, 2)?)?;
+    let id = argument(arguments, 3)?;
     let last_id = if id == b"$" { stream.state().last_id } else { parse_id(id)? };
     if stream.group(&name)?.is_some() {
         return Err(rejected("BUSYGROUP Consumer Group name already exists"));
@@ -134,9 +135,10 @@ pub(super) fn set_id<'a>(
     evaluation: &mut Evaluation<'_, 'a>,
     arguments: List<'a>,
 ) -> EvalResult<'a> {
-    let ((_, read_count), mut stream) =
-        (parse_options(arguments, &["entriesread"])?, open(evaluation, arguments)?);
-    let (group, id) = (named_group(&mut stream, arguments)?, argument(arguments, 3)?);
+    let (_, read_count) = parse_options(arguments, &["entriesread"])?;
+    let mut stream = open(evaluation, arguments)?;
+    let group = named_group(&mut stream, arguments)?;
+    let id = argument(arguments, 3)?;
     if 6 < arguments.count() {
         return Err(bad_subcommand(arguments, "XGROUP"));
     }
@@ -217,7 +219,8 @@ pub(super) fn open_group<'v, 'a>(
 
 /// Returns the group that a subcommand names after its key.
 pub(super) fn named_group(stream: &mut Collection<'_, '_>, arguments: List<'_>) -> Result<Group> {
-    let (key, name) = (argument(arguments, 1)?, argument(arguments, 2)?);
+    let key = argument(arguments, 1)?;
+    let name = argument(arguments, 2)?;
     stream.group(name)?.ok_or_else(|| {
         rejected(format!(
             "NOGROUP No such consumer group '{}' for key name '{}'",
@@ -261,7 +264,9 @@ fn save_group<'v, 'a>(
 
 /// Returns whether there is `MKSTREAM`, and the value of `ENTRIESREAD`.
 fn parse_options(arguments: List<'_>, names: &[&'static str]) -> Result<(bool, Option<u64>)> {
-    let (mut makes_stream, mut read_count, mut at) = (false, -1, 4);
+    let mut makes_stream = false;
+    let mut read_count = -1;
+    let mut at = 4;
     while at < arguments.count() {
         match keyword(arguments, at, names) {
             Ok("mkstream") => (makes_stream, at) = (true, at + 1),

@@ -28,8 +28,8 @@ pub(super) fn stream<'a>(
     evaluation: &mut Evaluation<'_, 'a>,
     arguments: List<'a>,
 ) -> EvalResult<'a> {
-    let (mut stream, is) =
-        (open(evaluation, arguments)?, |at, name| keyword(arguments, at, &[name]).is_ok());
+    let mut stream = open(evaluation, arguments)?;
+    let is = |at, name| keyword(arguments, at, &[name]).is_ok();
     let full_count = match arguments.count() {
         2 => None,
         3 if is(2, "full") => Some(COUNT_DEFAULT),
@@ -39,7 +39,9 @@ pub(super) fn stream<'a>(
         }),
         _ => return Err(bad_subcommand(arguments, "XINFO")),
     };
-    let (state, len, groups) = (stream.state(), stream.len(), stream.groups()?);
+    let state = stream.state();
+    let len = stream.len();
+    let groups = stream.groups()?;
     let mut fields = vec![
         ("length", count_reply(len)),
         // There is no radix tree, but clients expect these fields.
@@ -87,8 +89,8 @@ pub(super) fn consumers<'a>(
     arguments: List<'a>,
 ) -> EvalResult<'a> {
     let mut stream = open(evaluation, arguments)?;
-    let (group, since) =
-        (named_group(&mut stream, arguments)?, |ms| number(evaluation.now_ms.saturating_sub(ms)));
+    let group = named_group(&mut stream, arguments)?;
+    let since = |ms| number(evaluation.now_ms.saturating_sub(ms));
     let all = each(stream.consumers(&group)?, |consumer| {
         Ok(map([
             ("name", Reply::Bulk(consumer.name.clone())),
@@ -104,7 +106,8 @@ pub(super) fn pending<'a>(
     evaluation: &mut Evaluation<'_, 'a>,
     arguments: List<'a>,
 ) -> EvalResult<'a> {
-    let (key, name) = (argument(arguments, 0)?, argument(arguments, 1)?);
+    let key = argument(arguments, 0)?;
+    let name = argument(arguments, 1)?;
     let (idle_ms_min, at) = match arguments.count() {
         2 => {
             return open_group(evaluation, key, name, "")
@@ -124,7 +127,8 @@ pub(super) fn pending<'a>(
             Some(None) => 0..0,
             consumer => stream.pending_ranks(&group, consumer.flatten().as_ref(), ids)?,
         };
-    let (mut found, start) = (Vec::new(), ranks.start);
+    let mut found = Vec::new();
+    let start = ranks.start;
     let idle_ms = |pending: &Pending| evaluation.now_ms.saturating_sub(pending.delivered_ms);
     while found.len() < count && !ranks.is_empty() {
         // The steps double, so that chunks on disk take few rounds.

@@ -49,7 +49,8 @@ struct Budget {
 
 impl<'a> Read<'a> {
     pub(crate) fn parse(arguments: List<'a>, has_group: bool) -> Result<Read<'a>> {
-        let (mut read, mut at) = (Read { count: usize::MAX, ..Read::default() }, 0);
+        let mut read = Read { count: usize::MAX, ..Read::default() };
+        let mut at = 0;
         loop {
             let name = keyword(arguments, at, &["block", "count", "group", "noack", "streams"])?;
             let value_count = match name {
@@ -103,8 +104,9 @@ impl Budget {
         if self.is_exceeded {
             return Ok(Vec::new());
         }
-        let (mut taken, before, limit) =
-            (Vec::new(), self.used, self.total.min(self.used + self.share));
+        let mut taken = Vec::new();
+        let before = self.used;
+        let limit = self.total.min(self.used + self.share);
         while !ranks.is_empty() && (taken.is_empty() || self.used < limit) {
             let len = STEP_LEN_MIN.max((limit - self.used) / stream.element_size_max().max(1));
             let step = first(ranks.clone(), len);
@@ -154,10 +156,12 @@ fn read_streams<'a>(
     let mut budget =
         Budget { total, share: total / keys.len(), used: 0, overhead, is_exceeded: false };
     // A key may be named twice, so each stream is opened once and saved at the end.
-    let (mut members, mut active) = (BTreeMap::new(), BTreeSet::new());
+    let mut members = BTreeMap::new();
+    let mut active = BTreeSet::new();
     let mut left_out = Vec::new();
     let replies = each(keys, |at| {
-        let (key, id) = (argument(arguments, at)?, argument(arguments, at + read.keys.len())?);
+        let key = argument(arguments, at)?;
+        let id = argument(arguments, at + read.keys.len())?;
         let entries = if let Some((group, consumer)) = read.member {
             let mut member = match members.remove(key) {
                 Some(member) => member,

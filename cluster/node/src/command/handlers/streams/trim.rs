@@ -33,7 +33,8 @@ enum Threshold {
 
 impl Trim {
     pub(super) fn parse(arguments: List<'_>, is_add: bool) -> Result<Trim> {
-        let (mut trim, mut at) = (Trim { creates: true, ..Trim::default() }, 1);
+        let mut trim = Trim { creates: true, ..Trim::default() };
+        let mut at = 1;
         let count = |at, name| {
             usize::try_from(integer(arguments, at)?)
                 .map_err(|_| rejected(format!("ERR The {name} argument must be >= 0.")))

@@ -89,7 +89,8 @@ impl<'a> OptimisticAttempt<'a> {
         keys: BTreeSet<Bytes>,
         deadline: Deadline,
     ) -> OptimisticAttempt<'a> {
-        let (id, read_set) = (runtime::random_u64(), ReadSet::new(&router.context, shards));
+        let id = runtime::random_u64();
+        let read_set = ReadSet::new(&router.context, shards);
         OptimisticAttempt {
             router,
             shards,
@@ -199,8 +200,8 @@ impl<'a> OptimisticAttempt<'a> {
         if self.is_large(&own) {
             parts.insert(primary, std::mem::take(&mut own));
         }
-        let (read_index, others) =
-            (self.read_set.shard(primary).applied_index, Vec::from_iter(parts.keys().copied()));
+        let read_index = self.read_set.shard(primary).applied_index;
+        let others = Vec::from_iter(parts.keys().copied());
         let prepare =
             |(group, part)| self.prepare(group, Part { primary, read_index, total_bytes, ..part });
         let failure =
@@ -351,7 +352,8 @@ impl<'a> OptimisticAttempt<'a> {
 
     /// Sends a step whose loss only delays other requests.
     fn send(&self, group: u32, action: Action) {
-        let (client, id) = (Rc::clone(&self.router.client), self.id);
+        let client = Rc::clone(&self.router.client);
+        let id = self.id;
         let start = move || request(&client, group, action.clone().of(id)).start_pending();
         let mut reply = start();
         drop(runtime::spawn(async move {

@@ -20,7 +20,8 @@ impl GroupCall {
         else {
             return None;
         };
-        let (key, storage) = (self.key_of_get()?, &self.client.storage);
+        let key = self.key_of_get()?;
+        let storage = &self.client.storage;
         let store = storage.store_of(self.request.group);
         let (found, ValueType::STRING) = store.peek_typed(slots::slot(key), key)? else {
             return None;

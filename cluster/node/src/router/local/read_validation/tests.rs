@@ -36,9 +36,10 @@ fn writes_and_expiries_invalidate_a_read_set() {
             Request::new(1, Task::Command(OwnedInvocation::of(&words)))
         };
         common::run(&node, &["MSET", "a", "1", "b", "1"]).await;
-        let (both, all) = (read(&["MGET", "a", "b"]), read(&["DBSIZE"]));
-        let (read_set, all_read_set) =
-            (local.current_read_set(&both), local.current_read_set(&all));
+        let both = read(&["MGET", "a", "b"]);
+        let all = read(&["DBSIZE"]);
+        let read_set = local.current_read_set(&both);
+        let all_read_set = local.current_read_set(&all);
         assert!(
             !local.has_changed_since(&both, &read_set)
                 && local.has_changed_since(&all, &all_read_set)

@@ -117,7 +117,8 @@ fn a_command_with_many_names_leaves_a_small_collection_compact() {
 #[test]
 fn a_backup_has_the_same_elements_in_trees() {
     for (kind, [adds, _, reads]) in Kind::ALL.into_iter().zip(COMMANDS) {
-        let (mut keys, mut restored) = (compact(), Keys::default());
+        let mut keys = compact();
+        let mut restored = Keys::default();
         for _ in 0..40 {
             let line = keys.draw(adds, 9);
             keys.ask(&line);
@@ -135,7 +136,8 @@ fn a_backup_has_the_same_elements_in_trees() {
 #[test]
 fn damaged_bytes_cause_errors_and_no_panic() {
     for commands in COMMANDS {
-        let (mut intact, mut error_count) = (compact(), 0);
+        let mut intact = compact();
+        let mut error_count = 0;
         for _ in 0..8 {
             let line = intact.draw(commands[0], 9);
             intact.ask(&line);

@@ -18,19 +18,21 @@ fn offset(keys: &mut Keys) -> usize {
 #[test]
 fn a_bitmap_agrees_with_a_set_and_writes_only_what_changes() {
     for has_tables in [false, true] {
-        let (mut keys, mut ones) =
-            (Keys { has_tables, ..Keys::default() }, BTreeSet::from([400_000]));
+        let mut keys = Keys { has_tables, ..Keys::default() };
+        let mut ones = BTreeSet::from([400_000]);
         keys.ask("SETBIT k 400000 1");
         keys.ask(&format!("SETBIT k {} 0", u32::MAX));
         assert_eq!(keys.ask("STRLEN k"), Reply::Integer(512 << 20));
         for _ in 0..150 {
-            let (at, bit) = (offset(&mut keys), keys.below(3).min(1));
+            let at = offset(&mut keys);
+            let bit = keys.below(3).min(1);
             let was_set = if bit == 1 { !ones.insert(at) } else { ones.remove(&at) };
             assert_eq!(keys.ask(&format!("SETBIT k {at} {bit}")), Reply::Integer(was_set.into()));
             assert!(keys.cost.0 <= 4 && keys.cost.1 < 9_000, "{:?}", keys.cost);
 
             let [one, other] = [(); 2].map(|()| offset(&mut keys));
-            let (first, last) = (one.min(other), one.max(other));
+            let first = one.min(other);
+            let last = one.max(other);
             let count = ones.range(first..=last).count();
             assert_eq!(
                 keys.ask(&format!("BITCOUNT k {first} {last} BIT")),
@@ -65,7 +67,8 @@ fn a_search_for_a_clear_bit_passes_over_full_chunks() {
 
 #[test]
 fn a_sparse_string_is_restored_from_its_chunks_in_few_parts() {
-    let (mut keys, mut bytes) = (Keys::default(), vec![0; 12 << 20]);
+    let mut keys = Keys::default();
+    let mut bytes = vec![0; 12 << 20];
     for at in [5, 300_000, 9 << 20] {
         bytes[at..at + 3].copy_from_slice(b"abc");
         keys.ask(&format!("SETRANGE k {at} abc"));
@@ -76,8 +79,8 @@ fn a_sparse_string_is_restored_from_its_chunks_in_few_parts() {
         restore::large_string(&root, &|key| keys.values.get(key).map(|it| it.0.clone())).unwrap();
     assert!(read == bytes);
 
-    let (mut target, parts) =
-        (Keys::default(), Vec::from_iter(restore::StringParts::new(b"k", read, 77, true)));
+    let mut target = Keys::default();
+    let parts = Vec::from_iter(restore::StringParts::new(b"k", read, 77, true));
     assert_eq!(parts.len(), 4);
     for part in parts.iter().flat_map(|part| [part, part]) {
         assert_eq!(target.run(part), Reply::OK);

@@ -7,9 +7,11 @@ use crate::simulated::streams::{Purpose, Stream};
 /// timeouts, and their table entries must be reused.
 #[test]
 fn timers_match_btree_map() {
-    let (mut timers, mut model) = (Queue::default(), BTreeMap::new());
+    let mut timers = Queue::default();
+    let mut model = BTreeMap::new();
     let mut random = Stream::new(1, Purpose::Workload, 0);
-    let (mut now_ns, mut count_max) = (0, 0);
+    let mut now_ns = 0;
+    let mut count_max = 0;
     for number in 0..100_000 {
         let at_ns = now_ns + random.below(4 * HORIZON_NS);
         let id = timers.insert(at_ns, Action::Deliver { connection: number, side: 0 });

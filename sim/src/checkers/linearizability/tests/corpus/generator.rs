@@ -248,7 +248,8 @@ fn add_unrelated(random: &mut Random, end: u64, lines: &mut Vec<(u64, String)>) 
     let mut value = String::from("nil");
     let mut now = 0;
     for number in 0..random.below(4) {
-        let (invoked, returned) = (now, now + 1 + random.below(9));
+        let invoked = now;
+        let returned = now + 1 + random.below(9);
         now = returned + 1;
         if random.coin() {
             value = format!("v{number}.");

@@ -140,7 +140,8 @@ impl OptimisticAttempt<'_> {
             reads_disk: true,
             ..Read::default()
         };
-        let (states, mut chunks) = (self.read(self.read_set.group(from), &read).await?, Vec::new());
+        let states = self.read(self.read_set.group(from), &read).await?;
+        let mut chunks = Vec::new();
         for (link, state) in wanted.into_iter().zip(states.keys) {
             match (state.size, state.value) {
                 (_, Some(bytes)) => {

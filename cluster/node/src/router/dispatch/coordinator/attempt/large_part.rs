@@ -55,7 +55,8 @@ impl OptimisticAttempt<'_> {
         part.slots = BTreeSet::from_iter(part.keys().map(|key| u32::from(slots::slot(key))))
             .into_iter()
             .collect();
-        let (mut extensions, mut size) = (Vec::<Part>::new(), EXTENSION_SIZE);
+        let mut extensions = Vec::<Part>::new();
+        let mut size = EXTENSION_SIZE;
         let mut indexes = BTreeMap::<Bytes, usize>::new();
         for of_key in std::mem::take(&mut part.writes).chunk_by(|one, other| one.key == other.key) {
             if of_key.iter().any(has_chunks) {
