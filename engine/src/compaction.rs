@@ -316,17 +316,20 @@ impl Planner {
         let can_be_granted = |plan: &Plan| {
             plan.grant + state.segments(HEADROOM_DELETE_SEGMENTS) <= engine.free_space_max()
         };
+
         if may_exceed
             && let Some(plan) = plan_page_rewrite(&state, store, reserved).filter(can_be_granted)
         {
             return Some(plan);
         }
+
         let mut victims = match state.wanted(self.count_futile(&state)) {
             0 => Vec::new(),
             // The entries that the checkpoint appends again take as much space as they free, so
             // reclaim more than that.
             wanted => victims(engine, store, corrupt, reserved, wanted + 2 * reserved),
         };
+
         // Shortened cycles leave many deltas, and rewriting a large index would then need space
         // beyond the limit.
         let may_shorten = store.live_total().has_small_index();
@@ -339,11 +342,13 @@ impl Planner {
                 shorten(&mut victims, &candidates(engine, store, corrupt), moves_max);
             }
         }
+
         if !victims.is_empty() || state.wants_checkpoint() {
             self.futile = self.futile.saturating_add((!victims.is_empty() && !is_short).into());
             let share = if may_shorten { state.share() } else { 0 };
             return Some(Plan { victims, is_short, grant: 0, share });
         }
+
         if !may_exceed {
             return None;
         }

@@ -237,6 +237,7 @@ impl Inspection {
         let mut start = 0;
         let mut end = 0;
         let mut offset = 0;
+
         while offset + BLOCK_SIZE as u64 <= self.size {
             let rest = (self.size - offset).min(crate::limits::CHUNK_SIZE_MAX as u64);
             if end < offset + rest {
@@ -244,6 +245,7 @@ impl Inspection {
                 (start, end) = (offset, offset + length);
                 read_zero_padded(&self.file, &mut window[..length as usize], offset)?;
             }
+
             let bytes = &window[(offset - start) as usize..(end - start) as usize];
             match chunk::examine(bytes, self.segment, offset as u32) {
                 Extent::Blank => offset = self.skip(offset, false, true),
@@ -267,6 +269,7 @@ impl Inspection {
                 }
             }
         }
+
         self.end_gap(self.size, each);
         Ok(())
     }
@@ -301,6 +304,7 @@ impl Inspection {
         self.recycled |= header.recycled;
         let segment = self.segment;
         let size = header.chunk_size() as u64;
+
         each(Finding::Chunk(ChunkSummary {
             segment,
             offset,
@@ -313,6 +317,7 @@ impl Inspection {
             aside: header.cold,
             whole: damage.is_none(),
         }));
+
         let payload = &bytes[CHUNK_HEADER_SIZE..CHUNK_HEADER_SIZE + header.payload_size as usize];
         let mut start = 0;
         while start < payload.len() {
@@ -329,6 +334,7 @@ impl Inspection {
                 Err(record::RecordError::Field(_)) => break,
             }
         }
+
         if let Some(torn) = damage {
             each(Finding::Damage { segment, offset, size, torn });
         }

@@ -222,6 +222,7 @@ impl Engine {
     ) -> Engine {
         let durable = write_buffer.cursor().sequence;
         let status = EngineStatus { disk: disk_io.disk.name(), ..EngineStatus::default() };
+
         Engine {
             disk_io,
             high_water_marks: [superblock.high_water.unwrap_or_default(); 2],
@@ -286,6 +287,7 @@ impl Engine {
             return Err(EngineError::Failed);
         }
         self.check_size(record.payload.len())?;
+
         let (stream, max) = match kind {
             StreamKind::Main => (&mut self.log, PENDING_SIZE_MAX),
             StreamKind::Cold => (&mut self.cold, COLD_PENDING_SIZE_MAX),
@@ -297,6 +299,7 @@ impl Engine {
         if is_bounded && max < pending + record.payload.len() {
             return Err(EngineError::Busy { pending, max });
         }
+
         let size = stream.write_buffer.size_max(record.payload.len());
         let current = stream.write_buffer.cursor().segment;
         let segment_size = self.segments.size(current);
@@ -310,6 +313,7 @@ impl Engine {
             };
             self.stream(kind).write_buffer.open_chunk(segment);
         }
+
         let stream = self.stream(kind);
         let location = stream.write_buffer.push(record);
         let sequence = stream.write_buffer.cursor().sequence;
@@ -397,6 +401,7 @@ impl Engine {
         if self.failed {
             return Poll::Ready(Err(EngineError::Failed));
         }
+
         let mut completions = mem::take(&mut self.completions);
         let mut count = 0;
         loop {
@@ -404,6 +409,7 @@ impl Engine {
             if self.disk_io.disk.poll(context, &mut completions).is_pending() {
                 break;
             }
+
             count += completions.len();
             for completion in completions.drain(..) {
                 if let Err(error) = self.complete(completion) {
@@ -417,6 +423,7 @@ impl Engine {
                 break;
             }
         }
+
         self.completions = completions;
         if self.events.is_empty() {
             self.waker.clone_from(context.waker());
@@ -522,6 +529,7 @@ impl Engine {
             }
             return Ok(());
         };
+
         let (_, purpose) = self.purposes.swap_remove(at);
         let failed = |action, area| move |source| EngineError::disk(action, area, source);
         match purpose {
@@ -563,6 +571,7 @@ impl Engine {
                 self.continue_superblock_update();
             }
         }
+
         Ok(())
     }
 

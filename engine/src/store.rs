@@ -264,6 +264,7 @@ impl Store {
     /// Creates an empty store.
     pub fn new(options: StoreOptions) -> Store {
         let StoreOptions { tier, memory_bytes_max, eviction, slot_of } = options;
+
         Store {
             tier,
             memory_bytes_max,

@@ -378,6 +378,7 @@ impl PlacementMap {
                 if shards != 0 {
                     return Err(MapError::OnlyCopy { name: name.clone(), shards });
                 }
+
                 node.replica = *new;
                 node.peer_address = *peer_address;
                 node.client_address = *client_address;
@@ -425,6 +426,7 @@ impl PlacementMap {
                 }
             }
         }
+
         next.catalog.begin_moves(&self.catalog);
         next.epoch = next.epoch.saturating_add(1);
         *self = next.validated()?;
@@ -473,6 +475,7 @@ impl PlacementMap {
         )?;
         check_count("shards", self.shards.len(), usize::from(SLOT_COUNT))?;
         check_count("keyspaces", self.keyspaces.len(), KEYSPACE_COUNT_MAX)?;
+
         let mut names = BTreeSet::new();
         for (index, node) in self.nodes.iter().enumerate() {
             check_name(&node.name)?;
@@ -481,6 +484,7 @@ impl PlacementMap {
                 return Err(MapError::Duplicate(node.name.clone()));
             }
         }
+
         for (index, name) in self.expected.iter().enumerate() {
             check_name(name)?;
             let is_duplicate = self.expected[..index].last().is_some_and(|before| name <= before);
@@ -488,6 +492,7 @@ impl PlacementMap {
                 return Err(MapError::Duplicate(name.clone()));
             }
         }
+
         for (index, keyspace) in self.keyspaces.iter().enumerate() {
             check_name(&keyspace.name)?;
             let mut others = self.keyspaces[..index].iter();
@@ -495,6 +500,7 @@ impl PlacementMap {
                 return Err(MapError::Duplicate(keyspace.name.clone()));
             }
         }
+
         for shard in &self.shards {
             let voters = &shard.voters.voters;
             check_count("voters of a shard", voters.len(), VOTER_COUNT_MAX)?;
@@ -505,6 +511,7 @@ impl PlacementMap {
                 return Err(MapError::Duplicate("a voter of a shard".to_owned()));
             }
         }
+
         self.catalog.validate(&self)?;
         self.validate_servers()?;
         Ok(self)

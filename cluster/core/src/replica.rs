@@ -123,12 +123,14 @@ impl Replica {
     ) -> Replica {
         assert!(timing.problem().is_none(), "{}", timing.problem().unwrap_or_default());
         assert!(!configuration.voters.is_empty(), "a configuration needs at least one voter");
+
         let restarted = recovered.is_some();
         let recovered = recovered.unwrap_or_else(|| Recovered::empty(configuration));
         let mut promised = recovered.hard_state.promised;
         if planted(Bug::BallotReusedAfterRestart) && promised.replica == id {
             promised = Ballot::default();
         }
+
         let log = Log::new(recovered);
         let mut replica = Replica {
             id,
@@ -146,6 +148,7 @@ impl Replica {
             election_failed: false,
             reported_role: Role::Follower { leader: None },
         };
+
         if restarted && !planted(Bug::BootGraceSkipped) {
             // The replica may have granted a lease just before it stopped.
             replica.lease_promised_until = now.plus(timing.lease);
@@ -216,6 +219,7 @@ impl Replica {
         if from == self.id {
             return; // Another node uses this id, or a peer address points to this node.
         }
+
         match message {
             Message::PrePrepare { ballot, last, commit, transfer } => {
                 let request = VoteRequest { from, ballot, commit, transfer, terms };

@@ -281,10 +281,12 @@ impl<R, W> Stream<'_, R, W> {
     {
         let taken_ms = clock::wall_ms();
         let mut cursor = 0;
+
         loop {
             let (next, mut keys) = self.source.scan(self.keyspace, cursor).await?;
             while !keys.is_empty() {
                 let found = self.source.siblings(self.keyspace, &keys).await?;
+
                 let mut parts = Vec::new();
                 for (key, siblings) in keys.drain(..found.len()).zip(found) {
                     if !Sibling::append_key(&mut parts, &key, &Sibling::visible(siblings, taken_ms))
@@ -301,10 +303,12 @@ impl<R, W> Stream<'_, R, W> {
                         Stop::Invalid(format!("a node sent an invalid dump of `{}`", quote(&key)))
                     })?;
                 }
+
                 for part in parts {
                     self.append(&part.finish()).await?;
                 }
             }
+
             if next == 0 {
                 return self.end_shard(0, taken_ms).await;
             }

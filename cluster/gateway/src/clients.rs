@@ -219,6 +219,7 @@ impl Client {
         let seconds = |since_us: u64| now_us.saturating_sub(since_us) / 1_000_000;
         let [sub, psub, ssub] = KINDS.map(|kind| self.subscriptions.count(kind));
         let redirect = self.redirect();
+
         let mut line = String::with_capacity(384);
         let _infallible = write!(
             line,

@@ -162,6 +162,7 @@ pub(crate) async fn serve<S: Service>(
         counted_payload: Contribution::default(),
         counted_large: Contribution::default(),
     };
+
     let all_sent = {
         let mut read_half = pin!(connection.read_loop(&mut reader));
         let mut write_half = pin!(connection.write_loop(&mut writer));
@@ -171,9 +172,11 @@ pub(crate) async fn serve<S: Service>(
         })
         .await
     };
+
     connection.order.record_disconnect();
     connection.release_input();
     connection.shared.stop_pushes(&connection.client);
+
     if all_sent {
         let _ignored = writer.shutdown().await;
         if connection.has_fatal_error.get() {
@@ -198,6 +201,7 @@ impl<S: Service> Connection<S> {
         self.client.register(context);
         self.busy_since_us.set(None);
         let mut is_first_pass = true;
+
         loop {
             self.progress.set(false);
             match self.client.close_reason() {
@@ -210,6 +214,7 @@ impl<S: Service> Connection<S> {
                 }
                 Some(CloseReason::Stopping) | None => (),
             }
+
             if *reading && read_half.as_mut().poll(context).is_ready() {
                 *reading = false;
                 self.client.has_input_ended.set(true);
@@ -219,6 +224,7 @@ impl<S: Service> Connection<S> {
             if std::mem::take(&mut is_first_pass) || self.replies.borrow().has_unpolled() {
                 self.poll_replies(context);
             }
+
             if !self.client.inbox.is_empty() {
                 self.write_pushes_that_fit();
             }
@@ -228,6 +234,7 @@ impl<S: Service> Connection<S> {
             if self.replies.borrow().has_unread_strings() {
                 self.read_next_string();
             }
+
             let unsent = self.count_output();
             if self.shared.settings.borrow().limits.output_size_max < unsent
                 || RETAINED_BUFFER_SIZE < unsent && self.must_free_output()
@@ -238,6 +245,7 @@ impl<S: Service> Connection<S> {
             if !*reading && unsent == 0 && self.replies.borrow().pending_count() == 0 {
                 return Poll::Ready(true);
             }
+
             if !self.progress.get() {
                 self.shared.memory.replies.wake_first(&self.client);
                 return Poll::Pending;
@@ -266,6 +274,7 @@ impl<S: Service> Connection<S> {
         let mut input = self.first_read_state();
         let mut read_size = READ_SIZE_MIN;
         let mut input_entry = None;
+
         loop {
             let buffered = input.query.len();
             input.session.resolve_keyspace(&*self.shared.service);
@@ -274,6 +283,7 @@ impl<S: Service> Connection<S> {
             if input.query.len() < buffered && !input.has_large_transaction() {
                 input_entry = None; // The large command or transaction has started.
             }
+
             match stop {
                 Stop::Ended => return,
                 Stop::Backpressure => {
@@ -314,6 +324,7 @@ impl<S: Service> Connection<S> {
                 }
                 Stop::NeedsInput => (),
             }
+
             if !self.reserve_input(&mut input, read_size, &mut input_entry).await {
                 return;
             }

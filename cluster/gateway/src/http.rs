@@ -147,6 +147,7 @@ impl Server {
             FrontEnd::Grpc => grpc::error_response(error),
             _ => rest::error_response(error),
         };
+
         let has_authentication = self.shared.security.authenticator.is_enabled();
         if front_end == FrontEnd::Rest
             && let Err(error) = origin::check(&head, &self.options.hosts, has_authentication)
@@ -154,6 +155,7 @@ impl Server {
             body::discard(incoming);
             return refuse(&error);
         }
+
         let caller =
             Caller::with_credential(&self.shared, client, front_end, bearer(&head.headers));
         // A health check may share its connection with calls that have a login.
@@ -161,6 +163,7 @@ impl Server {
             true => client.identity.clear_deadline(),
             false => client.identity.restart_deadline(),
         }
+
         let mut input = Reservation::new(&self.shared, client, Use::Input);
         let counted = |body| body::count_output(body, &self.shared, client);
         if front_end == FrontEnd::Grpc && head.uri.path().starts_with("/grpc.reflection.") {
@@ -168,11 +171,13 @@ impl Server {
             let response = Box::pin(grpc::reflection::call(Request::from_parts(head, incoming)));
             return response.await.map(counted);
         }
+
         let body = match body::read(incoming, &caller, client, &mut input).await {
             Ok(bytes) => bytes,
             Err(error) => return refuse(&error),
         };
         head.extensions.insert(caller);
+
         if front_end == FrontEnd::Grpc {
             return Box::pin(grpc::dispatch(head, body)).await.map(counted);
         }

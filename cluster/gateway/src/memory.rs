@@ -98,6 +98,7 @@ impl MemoryQueues {
         let mut checked_us = self.checked_us.borrow_mut();
         checked_us.truncate(PRESSURE_STALL_CHECKS_MAX);
         checked_us.push_front(now_us);
+
         let used = metrics.query_bytes.get() as usize + metrics.reply_bytes();
         // Small replies and replies without an estimate do not wait, so they can exceed the total.
         let mut excess = used.saturating_sub(limits.total_max());
@@ -108,6 +109,7 @@ impl MemoryQueues {
         if excess == 0 && !needs_input && !needs_replies {
             return;
         }
+
         let lasts = |since_us: u64, checks: usize| {
             since_us != 0 && checked_us.get(checks).is_some_and(|&then_us| since_us < then_us)
         };
@@ -119,6 +121,7 @@ impl MemoryQueues {
             if needs_input && RETAINED_BUFFER_SIZE <= input {
                 client.wake(); // Memory may have been freed since it joined the queue.
             }
+
             let checks_max = match excess {
                 0 if !needs_input && !needs_replies => break,
                 0 => PRESSURE_STALL_CHECKS_MAX,
@@ -132,6 +135,7 @@ impl MemoryQueues {
             {
                 continue;
             }
+
             tracing::warn!(
                 id = client.id, address = %client.address, buffer_bytes = input + output,
                 "disconnected a stalled client, because client buffers are full \

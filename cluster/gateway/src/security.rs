@@ -164,6 +164,7 @@ impl Security {
         let address = address.unwrap_or_default();
         // An application may pass the contents of a file unchanged.
         let secret = secret.strip_prefix("\u{feff}".as_bytes()).unwrap_or(secret).trim_ascii();
+
         let too_many = || {
             let reason = "too many failed logins from this address: try again later";
             Err(self.deny(subject, "auth", Denial::RateLimited(reason.to_owned())))
@@ -171,6 +172,7 @@ impl Security {
         if !self.firewall.may_try_login(&address, secret, now_us) {
             return too_many();
         }
+
         let login = self.check(Bytes::copy_from_slice(secret)).and_then(|login| match user {
             Some(user) if user != b"default" && user != login.principal.name.as_bytes() => {
                 Err(Denial::WrongCredential("the credential belongs to another user".to_owned()))
@@ -180,6 +182,7 @@ impl Security {
             }
             _ => self.firewall.check_user_connections(&login.requests).map(|()| login),
         });
+
         match login {
             Ok(login) => {
                 self.firewall.record_login(&address, secret);

@@ -87,6 +87,7 @@ impl<S: Service> Shared<S> {
         let settings = Settings::new(limits);
         let slowlog = SlowLog::new(settings.slowlog_count_max);
         let command_names: Vec<&str> = command_specs.iter().map(|spec| spec.name).collect();
+
         Shared {
             service,
             settings: RefCell::new(settings),
@@ -263,12 +264,14 @@ impl<S: Service> Shared<S> {
         self.traffic.samples.tick(now_us);
         self.requests.tick(now_us, |number| self.service.has_keyspace(number));
         self.run.record_memory(self.service.memory_usage(), &self.metrics);
+
         let limits = self.limits();
         let stall_us = limits.output_stall_max.as_micros() as u64;
         let idle_us = limits.idle_max.map(|idle| idle.as_micros() as u64);
         let wall_ms = clock::wall_ms();
         self.update_change_subscription();
         self.security.firewall.prune(now_us);
+
         self.clients.for_each(|client| {
             if client.identity.is_overdue(now_us) {
                 client.close(CloseReason::Killed);
@@ -279,6 +282,7 @@ impl<S: Service> Shared<S> {
             } else if !client.inbox.is_empty() {
                 client.wake(); // Its messages may have waited for memory.
             }
+
             let stalled_us = client.stalled_us.get();
             if stalled_us != 0 && stall_us < now_us.saturating_sub(stalled_us) {
                 let unread_bytes = client.output_bytes.get();
@@ -290,6 +294,7 @@ impl<S: Service> Shared<S> {
                 client.stalled_us.set(0); // Count the disconnection only once.
                 client.close(CloseReason::Killed);
             }
+
             let inactive_us = now_us.saturating_sub(client.active_us.get());
             if idle_us.is_some_and(|idle_us| idle_us < inactive_us)
                 && client.pending_count.get() == 0
@@ -301,6 +306,7 @@ impl<S: Service> Shared<S> {
                 client.close(CloseReason::Killed);
             }
         });
+
         self.memory.count_connections(self.clients.len(), &limits);
         self.memory.evict(&self.clients, &self.metrics, &limits, now_us);
         if self.is_memory_exhausted() {

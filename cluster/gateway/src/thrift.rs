@@ -148,6 +148,7 @@ impl Connection {
             let limits = self.shared.limits_of(&self.client);
             let size_max = limits.query_size_max.min(COMMAND_SIZE_MAX);
             let received = self.input.len();
+
             let missing = match frame::inspect(&self.input, size_max) {
                 Framing::Complete { size } => {
                     reservation.add(size.saturating_sub(reserved));
@@ -157,10 +158,12 @@ impl Connection {
                 Framing::TooLarge => return Err(self.too_large(size_max).await),
                 Framing::Foreign(foreign) => return Err(End::Refused(foreign.answer(&self.input))),
             };
+
             if received == 0 {
                 self.read(READ_SIZE_MIN).await?;
                 continue;
             }
+
             // A full buffer doubles, but not past the frame's end, so that it is all counted.
             let capacity = match self.input.capacity() {
                 capacity if received < capacity => capacity,
@@ -175,6 +178,7 @@ impl Connection {
                 let full = std::mem::replace(&mut self.input, BytesMut::with_capacity(capacity));
                 self.input.extend_from_slice(&full);
             }
+
             if RETAINED_BUFFER_SIZE <= reserved {
                 self.client.input_stalled_us.set(clock::monotonic_us().max(1));
             }

@@ -133,6 +133,7 @@ impl MemoryDisk {
     pub fn power_cut(&self, mut survives: impl FnMut(Area, usize) -> bool) -> MemoryDisk {
         let state = self.0.borrow();
         let mut areas = state.areas.clone();
+
         for (&area, content) in &mut areas {
             for sector in std::mem::take(&mut content.unsynced) {
                 if survives(area, sector) {
@@ -141,6 +142,7 @@ impl MemoryDisk {
                 }
             }
         }
+
         for submitted in &state.queue {
             let (Operation::Write { area, offset, buffer }
             | Operation::Commit { area, offset, buffer }) = &submitted.operation
@@ -154,12 +156,14 @@ impl MemoryDisk {
                 }
             }
         }
+
         for content in areas.values_mut() {
             content.written.clone_from(&content.durable);
             // A sector that no write reached since the last rename counts as unwritten.
             let Content { durable, before, touched, .. } = content;
             touched.retain(|&sector| durable[range_of(sector)] != before[range_of(sector)]);
         }
+
         let state = State { areas, rewrites: state.rewrites, ..State::default() };
         MemoryDisk(Rc::new(RefCell::new(state)))
     }
@@ -259,6 +263,7 @@ impl Disk for MemoryDisk {
     fn poll(&mut self, context: &mut Context<'_>, completions: &mut Vec<Completion>) -> Poll<()> {
         let mut state = self.0.borrow_mut();
         let before = completions.len();
+
         while let Some(submitted) = state.next() {
             let commits = match &submitted.operation {
                 Operation::Commit { area, offset, buffer } => {
@@ -266,6 +271,7 @@ impl Disk for MemoryDisk {
                 }
                 _ => None,
             };
+
             let completion = state.execute(submitted);
             match commits {
                 Some((area, bytes)) if completion.result.is_ok() => {
@@ -285,6 +291,7 @@ impl Disk for MemoryDisk {
                 break;
             }
         }
+
         if completions.len() == before {
             state.waker = Some(context.waker().clone());
             return Poll::Pending;

@@ -269,6 +269,7 @@ impl Reactor {
         loop {
             self.receive();
             self.arm();
+
             let mut count = 0;
             while count < SUBMITTED_COUNT_MAX
                 && let Some(index) = self.scheduler.next()
@@ -276,6 +277,7 @@ impl Reactor {
                 self.push(index);
                 count += 1;
             }
+
             if self.stop && self.scheduler.is_idle() && !self.armed {
                 return;
             }
@@ -285,6 +287,7 @@ impl Reactor {
                 Err(error) if is_transient(&error) => (),
                 Err(error) => panic!("io_uring submission failed: {error}"),
             }
+
             completions.extend(self.ring.completion());
             for completion in completions.drain(..) {
                 match completion.user_data() {

@@ -111,6 +111,7 @@ impl Flash {
     pub(super) fn end_eviction_read(&mut self, completion: &Completion) {
         let Some(mut eviction) = self.eviction.take() else { return };
         eviction.is_reading = false;
+
         let (page, count) = eviction.next;
         let tier_id = self.writer.tier_id;
         let generation = eviction.generation;
@@ -120,6 +121,7 @@ impl Flash {
             (Ok(()), Some(pages)) => Stream::read(pages, address, key.as_deref()),
             _ => Stream::at(page),
         };
+
         let next_page = stream.walk(|page, _, item| {
             let fingerprint = self.fingerprint(item.key);
             let location = self.key_index.get(fingerprint);
@@ -127,6 +129,7 @@ impl Flash {
                 location.segment == eviction.segment && u32::from(location.page) == page
             });
             let Some(location) = here else { return };
+
             let size = item.key.len() + item.value.len();
             // An older value of the key may precede it in the same page.
             let mask = self.options.hash_mask;
@@ -146,6 +149,7 @@ impl Flash {
                 eviction.fingerprints.push(fingerprint);
             }
         });
+
         eviction.next = match next_page == page {
             false => (next_page, PIECE_PAGES),
             // The item is larger than one read, or the page is unreadable.
@@ -166,6 +170,7 @@ impl Flash {
     fn end_eviction(&mut self) {
         let mut eviction = self.eviction.take().expect("an eviction is in progress");
         let segment = eviction.segment;
+
         if !planted(Bug::EvictedStaysIndexed) {
             if eviction.step == 0 {
                 eviction.step = eviction.fingerprints.len().div_ceil(STEP_COUNT).max(1);
@@ -184,6 +189,7 @@ impl Flash {
                 self.eviction = Some(eviction);
                 return;
             }
+
             if 0 < self.segment_states[&segment].keys {
                 // The keys in corrupt pages are unknown, so sweep the index for them.
                 let is_here = |location: ItemLocation| location.segment == segment;
@@ -196,6 +202,7 @@ impl Flash {
                 self.forget_swept_keys();
             }
         }
+
         let state = self.segment_states.get_mut(&segment).expect("the segment exists");
         (state.generation, state.keys) = (0, 0);
         self.status.evicted_segments += 1;

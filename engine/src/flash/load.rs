@@ -67,6 +67,7 @@ impl Flash {
             let generation = file_generation.max(label.map_or(0, |label| label.generation));
             candidates.push(Candidate { segment, generation, label });
         }
+
         // Every tombstone block stores the floor at the time, so the newest file has the highest.
         let mut floor = Position::default();
         if latest.0 != 0 {
@@ -76,6 +77,7 @@ impl Flash {
             .await?;
         }
         self.tombstones.begin_from(floor);
+
         candidates.sort_by_key(|candidate| candidate.generation);
         self.newest = candidates.last().map_or(0, |newest| newest.generation);
         let is_empty = |candidate: &Candidate| {
@@ -83,6 +85,7 @@ impl Flash {
         };
         let is_full = segments.len() as u64 == self.options.segment_count_max();
         let mut must_free_one = is_full && !candidates.iter().any(is_empty);
+
         for candidate in candidates {
             if is_empty(&candidate) || std::mem::take(&mut must_free_one) {
                 self.blank(candidate.segment).await?;
@@ -91,6 +94,7 @@ impl Flash {
                 self.load_segment(&candidate, floor, directory).await?;
             }
         }
+
         for segment in segments {
             self.for_each_tombstone_block(segment, directory, |flash, decoded| {
                 flash.apply_tombstones(&decoded)
@@ -188,9 +192,11 @@ impl Flash {
         let key = key.map(|(directory, label)| directory.data_key(PAGES, &label.salt).into());
         self.segment_states
             .insert(segment, SegmentState { generation, key, ..SegmentState::default() });
+
         let Some(Label { is_legacy, .. }) = label else {
             return self.blank(segment).await; // Only its tombstones are needed.
         };
+
         let (end, footers) = match self.footers(segment, generation, directory).await {
             Some(found) => found,
             // The legacy format does not show where the items end.
@@ -201,6 +207,7 @@ impl Flash {
             true => &mut footers::read_legacy(&footers),
             false => &mut footers::read(&footers),
         };
+
         for (index, Footer { fingerprint, page, span }) in footers.enumerate() {
             if index.is_multiple_of(LINKED_COUNT_MAX) {
                 yield_now().await;
@@ -212,6 +219,7 @@ impl Flash {
                 );
             }
         }
+
         self.segment_states.get_mut(&segment).expect("inserted above").end = end;
         Ok(())
     }
@@ -262,6 +270,7 @@ impl Flash {
         let key = self.segment_states[&segment].key.clone();
         let mask = self.options.hash_mask;
         let page_count = self.writer.page_count;
+
         let mut found: Vec<Footer> = Vec::new();
         let mut next: Range<u32> = 1..page_count.min(1 + PIECE_PAGES as u32);
         let mut end = 1;
@@ -271,6 +280,7 @@ impl Flash {
             let size = next.len() * BLOCK_SIZE;
             let pages = self.disk_io.read(Area::Segment(segment.into()), offset, size).await;
             let stream = Stream::read(&pages, address, key.as_deref());
+
             // A page with an incomplete item is read a second time. If that read fails, keep the
             // items from the first: the page stays before the footers, where the next process could
             // find them.
@@ -285,6 +295,7 @@ impl Flash {
                 });
                 end = end.max(page + pages as u32);
             });
+
             let pages = match next_page == next.start {
                 false => PIECE_PAGES,
                 true if next.len() < ITEM_PAGES_MAX && next.end < page_count => ITEM_PAGES_MAX,
@@ -292,11 +303,13 @@ impl Flash {
             };
             next = next_page..page_count.min(next_page + pages as u32);
         }
+
         let mut footers = Footers::default();
         for batch in found.chunks(LINKED_COUNT_MAX) {
             batch.iter().for_each(|footer| footers.push(*footer));
             yield_now().await;
         }
+
         let writer = self.writer.clone();
         let address = Address { tier_id, generation, page: end };
         self.write(segment, end, footer_pages(&footers, address, &writer)).await?;

@@ -36,6 +36,7 @@ pub(super) async fn take(disk: Box<dyn Disk>, options: Options) -> Result<Taken,
     let areas = disk_io.disk.areas();
     let mut areas =
         areas.map_err(|error| EngineError::disk("list the directory of", Area::Super, error))?;
+
     let mut found = None;
     let mut refused = None;
     let mut is_encrypted = false;
@@ -56,6 +57,7 @@ pub(super) async fn take(disk: Box<dyn Disk>, options: Options) -> Result<Taken,
         }
         refused = disk_io.create(Area::Super, BLOCK_SIZE as u64).await.err();
     }
+
     if options.encryption.is_some() && !is_encrypted {
         // Remove unencrypted data, which would otherwise stay readable until its segments are
         // reused.
@@ -63,6 +65,7 @@ pub(super) async fn take(disk: Box<dyn Disk>, options: Options) -> Result<Taken,
             remove(&mut disk_io, area).await?;
         }
     }
+
     Ok(Taken { disk_io, options, found, areas, refused })
 }
 
@@ -222,12 +225,14 @@ impl Flash {
             Some(Encryption { seed, .. }) => seed.draw("salt", 0, 0),
             None => Salt::default(),
         };
+
         let writer = WriterInfo {
             tier_id: superblock.tier_id,
             salt,
             key: directory.map(|directory| Rc::new(directory.data_key(PAGES, &salt))),
             page_count: (options.segment_size / BLOCK_SIZE as u64) as u32,
         };
+
         Flash {
             disk_io,
             superblock: Superblock { boot: options.boot, ..superblock },

@@ -172,9 +172,11 @@ impl TombstoneWriter {
         let has_changes = self.needs_first_block()
             || !self.queue.is_empty() && !self.is_full()
             || self.floors[2] < self.floors[0];
+
         if self.in_flight.is_some() || self.generation == 0 || !has_changes {
             return None;
         }
+
         let mut in_flight = Vec::new();
         while !self.is_full()
             && let Some(&tombstone) = self.queue.front()
@@ -198,6 +200,7 @@ impl TombstoneWriter {
             in_flight.push(tombstone);
             self.queue.pop_front();
         }
+
         (self.in_flight, self.in_flight_generation) = (Some(in_flight), self.generation);
         self.floors[1] = self.floors[0];
         let offset = u64::from(self.index) * BLOCK_SIZE as u64;
@@ -304,6 +307,7 @@ pub(super) fn read(
     if !is_intact(block) || !is_expected() {
         return None;
     }
+
     let body = match key(&array_at::<SALT_SIZE>(block, 40)) {
         None => block[HEADER_SIZE..TAG_AT].to_vec(),
         Some(key) => {
@@ -311,6 +315,7 @@ pub(super) fn read(
             key.open(nonce_address(tier_id, u64_at(block, 24)), fields, body, &block[TAG_AT..])?
         }
     };
+
     let mut upto = Position::default();
     let mut invalidated = Vec::new();
     let words = body.chunks_exact(8).map(|word| u64_at(word, 0));
@@ -321,6 +326,7 @@ pub(super) fn read(
             _ => upto = Position::from_number(word & !POSITION),
         }
     }
+
     Some(TombstoneBlock {
         generation: u32_at(block, 16),
         floor: Position::from_number(u64_at(block, 32)),

@@ -134,13 +134,16 @@ pub(crate) fn encode(header: &Header, payload: &[u8], mut buffer: Buffer) -> (Bu
         header.cold || header.durable_upto < header.first_sequence,
         "a chunk being written is not yet durable"
     );
+
     let flag = |set: bool, flag: u16| if set { flag } else { 0 };
     let flags = flag(header.recycled, FLAG_RECYCLED)
         | flag(header.cold, FLAG_COLD)
         | flag(header.salt.is_some(), FLAG_ENCRYPTED);
+
     assert!(buffer.len() == header.chunk_size(), "the buffer has the size of the chunk");
     let bytes = buffer.front(CHUNK_HEADER_SIZE + payload.len());
     bytes[..CHUNK_HEADER_SIZE].fill(0);
+
     put(bytes, 4, &MAGIC);
     put(bytes, 8, &FORMAT.to_le_bytes());
     put(bytes, 10, &flags.to_le_bytes());
@@ -158,6 +161,7 @@ pub(crate) fn encode(header: &Header, payload: &[u8], mut buffer: Buffer) -> (Bu
     put(bytes, 80, &header.cluster.to_le_bytes());
     put(bytes, 88, &header.node.to_le_bytes());
     put(bytes, SALT_OFFSET, &header.salt.unwrap_or_default());
+
     let checksum = crc32fast::hash(&bytes[4..CHUNK_HEADER_SIZE]);
     put(bytes, 0, &checksum.to_le_bytes());
     put(bytes, CHUNK_HEADER_SIZE, payload);

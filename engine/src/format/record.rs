@@ -141,12 +141,14 @@ pub(crate) fn encode(
     target: &mut Vec<u8>,
 ) -> usize {
     assert!(record.payload.len() <= RECORD_PAYLOAD_SIZE_MAX, "the caller checked the payload size");
+
     let start = target.len();
     let size_max = size_max(record.payload.len(), packer);
     let encrypted = if packer.key().is_some() { ENCRYPTED } else { 0 };
     let packed = packer.compress(record);
     let compressed = if packed.is_some() { COMPRESSED } else { 0 };
     let stored = packed.unwrap_or(record.payload);
+
     target.extend_from_slice(&[0; CHECKSUM_SIZE]);
     target.push(record.kind as u8 | compressed | encrypted);
     varint::write(u64::from(sequence_delta), target);
@@ -159,6 +161,7 @@ pub(crate) fn encode(
     if packed.is_some() {
         varint::write(record.payload.len() as u64, target);
     }
+
     let payload_start = target.len();
     target.extend_from_slice(stored);
     if let Some(key) = packer.key() {
@@ -166,6 +169,7 @@ pub(crate) fn encode(
         let tag = key.seal(address, &head[start + CHECKSUM_SIZE..], payload);
         target.extend_from_slice(&tag);
     }
+
     let checksum = checksum(address, &target[start + CHECKSUM_SIZE..]);
     target[start..start + CHECKSUM_SIZE].copy_from_slice(&checksum.to_le_bytes());
     let size = target.len() - start;
@@ -178,6 +182,7 @@ pub(crate) fn decode(source: &[u8], address: DiskAddress) -> Result<Frame<'_>, R
     if source.len() <= CHECKSUM_SIZE {
         return Err(RecordError::Field("size"));
     }
+
     let stored = u32::from_le_bytes(array_at(source, 0));
     let mut rest = &source[CHECKSUM_SIZE + 1..];
     let flags = source[CHECKSUM_SIZE] & (COMPRESSED | ENCRYPTED);
@@ -189,6 +194,7 @@ pub(crate) fn decode(source: &[u8], address: DiskAddress) -> Result<Frame<'_>, R
         5 => RecordKind::Page,
         _ => return Err(RecordError::Field("kind")),
     };
+
     let sequence_delta = number(&mut rest, "sequence_delta")?;
     let stream = number(&mut rest, "stream")?;
     let position = varint::read(&mut rest).ok_or(RecordError::Field("position"))?;
@@ -200,6 +206,7 @@ pub(crate) fn decode(source: &[u8], address: DiskAddress) -> Result<Frame<'_>, R
         0 => None,
         _ => Some(number(&mut rest, "plain_size")? as usize),
     };
+
     let tag_size = if flags & ENCRYPTED == 0 { 0 } else { SEAL_TAG_SIZE };
     if RECORD_PAYLOAD_SIZE_MAX < payload_size || rest.len() < payload_size + tag_size {
         return Err(RecordError::Field("payload_size"));
@@ -207,6 +214,7 @@ pub(crate) fn decode(source: &[u8], address: DiskAddress) -> Result<Frame<'_>, R
     if plain_size.is_some_and(|plain_size| !is_expansion(payload_size, plain_size)) {
         return Err(RecordError::Field("plain_size"));
     }
+
     let fields = &source[CHECKSUM_SIZE..source.len() - rest.len()];
     let (payload, rest) = rest.split_at(payload_size);
     let (tag, rest) = rest.split_at(tag_size);
@@ -214,6 +222,7 @@ pub(crate) fn decode(source: &[u8], address: DiskAddress) -> Result<Frame<'_>, R
     if !checksum_matches(stored, checksum(address, &source[CHECKSUM_SIZE..size])) {
         return Err(RecordError::Checksum { size });
     }
+
     let stamp = [round, replica];
     let stored = Record { kind, stream, position, stamp, commit, payload };
     let tag = Some(tag).filter(|tag| !tag.is_empty());

@@ -158,9 +158,11 @@ impl Superblock {
         assert!(block.len() == BLOCK_SIZE, "a copy is a block");
         let name = self.identity.name.as_bytes();
         assert!(name.len() <= NAME_SIZE_MAX, "the identity was validated at creation");
+
         let tail = self.tail.unwrap_or(Tail { segment: 0, offset: 0, number: 0, checksum: 0 });
         let copy = block.front(FIELDS_SIZE);
         copy.fill(0);
+
         put(copy, 4, &MAGIC);
         put(copy, 12, &FORMAT.to_le_bytes());
         copy[14] = u8::from(self.tail.is_some());
@@ -176,6 +178,7 @@ impl Superblock {
         put(copy, 72, &tail.number.to_le_bytes());
         put(copy, 80, &tail.checksum.to_le_bytes());
         put(copy, NAME_OFFSET, name);
+
         if let Some(start) = self.start {
             assert!(start.segment != 0, "segments are numbered from 1");
             put(copy, START_OFFSET, &start.segment.to_le_bytes());
@@ -189,6 +192,7 @@ impl Superblock {
             put(copy, WRAP_OFFSET + 20, &wrap.sealed);
             put(copy, WRAP_OFFSET + 52, &wrap.tag);
         }
+
         let high_water = self.high_water.unwrap_or_default();
         put(copy, HIGH_WATER_OFFSET, &high_water.frontier.to_le_bytes());
         put(copy, HIGH_WATER_OFFSET + 4, &high_water.segment.to_le_bytes());
@@ -196,6 +200,7 @@ impl Superblock {
         put(copy, HIGH_WATER_OFFSET + 12, &high_water.fresh.to_le_bytes());
         put(copy, PROVISIONAL_OFFSET, &self.provisional.unwrap_or(0).to_le_bytes());
         put(copy, STOP_GENERATION_OFFSET, &self.stop_generation.to_le_bytes());
+
         let checksum = crc32fast::hash(&block[4..]);
         put(block.front(FIELDS_SIZE), 0, &checksum.to_le_bytes());
         block
@@ -213,10 +218,12 @@ impl Superblock {
         if !(FORMAT_MIN..=FORMAT).contains(&u16_at(copy, 12)) {
             return Err(SuperblockError::Format(u16_at(copy, 12)));
         }
+
         let name = copy.get(NAME_OFFSET..NAME_OFFSET + usize::from(copy[15]));
         let name = name.filter(|name| name.len() <= NAME_SIZE_MAX);
         let name = name.and_then(|name| str::from_utf8(name).ok());
         let name = name.ok_or(SuperblockError::Damaged)?.to_owned();
+
         let tail = Tail {
             segment: u32_at(copy, 64),
             offset: u32_at(copy, 68),
@@ -228,6 +235,7 @@ impl Superblock {
             offset: u32_at(copy, START_OFFSET + 4),
             sequence: u64_at(copy, START_OFFSET + 8),
         };
+
         let aligned = |offset: u32| offset.is_multiple_of(BLOCK_SIZE as u32);
         if !aligned(tail.offset) || !aligned(start.offset) {
             // The checksum matches, but no release writes such offsets.
@@ -236,6 +244,7 @@ impl Superblock {
         if CIPHER_AES_256_GCM < copy[CIPHER_OFFSET] {
             return Err(SuperblockError::Damaged); // No release writes this cipher ID.
         }
+
         let wrap = Wrap {
             root: KeyId(array_at(copy, WRAP_OFFSET)),
             nonce: array_at(copy, WRAP_OFFSET + 8),
@@ -245,6 +254,7 @@ impl Superblock {
         let [frontier, segment, offset, fresh] =
             [0, 4, 8, 12].map(|at| u32_at(copy, HIGH_WATER_OFFSET + at));
         let has_start = start.segment != 0 && start.sequence != 0;
+
         Ok(Superblock {
             generation: u64_at(copy, 16),
             identity: Identity { cluster: u64_at(copy, 24), node: u64_at(copy, 32), name },

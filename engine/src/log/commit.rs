@@ -31,6 +31,7 @@ impl Engine {
         if !is_due || stream.group.is_some() || !self.segments.exists(segment) {
             return;
         }
+
         let recycled = self.segments.is_recycled(segment);
         let end_max = self.end_max(kind, segment);
         self.groups += 1;
@@ -38,15 +39,18 @@ impl Engine {
         let mut writes = std::mem::take(&mut self.writes);
         let stream = self.stream(kind);
         stream.write_buffer.start_group(durable, recycled, end_max, &mut writes);
+
         if writes.is_empty() {
             self.writes = writes;
             return;
         }
+
         let one_step = writes.len() == 1 && !bug_needs_separate_flush();
         stream.group = Some(Group { number, writes_left: writes.len(), flushing: one_step });
         if kind == StreamKind::Main {
             self.replay_weight += (writes.len() * BLOCK_SIZE) as u64;
         }
+
         for write in writes.drain(..) {
             if let Operation::Write { buffer, .. } = &write {
                 let (chunks, bytes) = match kind {
@@ -69,6 +73,7 @@ impl Engine {
                 write => self.submit(write, Purpose::Write { kind, group: number, segment }),
             }
         }
+
         self.writes = writes;
     }
 

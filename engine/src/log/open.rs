@@ -31,6 +31,7 @@ pub(super) async fn create(
 ) -> Result<Engine, EngineError> {
     check(&options)?;
     identity.check()?;
+
     let mut disk_io = DiskIo::new(disk);
     match areas(&mut disk_io)?.as_slice() {
         [] => {
@@ -47,6 +48,7 @@ pub(super) async fn create(
         },
         _ => return Err(EngineError::NotEmpty),
     }
+
     let wrap = options
         .encryption
         .as_ref()
@@ -64,6 +66,7 @@ pub(super) async fn create(
         provisional: None,
         stop_generation: 0,
     };
+
     write_superblock(&mut disk_io, &mut superblock).await?;
     write_superblock(&mut disk_io, &mut superblock).await?;
     let (engine, _) = open_with(disk_io, options, &mut NoReplay).await?;
@@ -172,6 +175,7 @@ async fn start_writing(
     if superblock.tail.is_some() {
         superblock.stop_generation = if recovered.used == 0 { 0 } else { superblock.generation };
     }
+
     let opened = Opened {
         identity: superblock.identity.clone(),
         incarnation: superblock.incarnation,
@@ -181,6 +185,7 @@ async fn start_writing(
         records: recovered.records,
         sequence: Sequence(recovered.cursor.sequence),
     };
+
     let mut segments =
         Segments::new(sizes, recovered.incarnations, options.segment_size, options.log_size_max);
     segments.skip_to(recovered.used);
@@ -193,6 +198,7 @@ async fn start_writing(
         recovered.cold_segments.iter().filter(|segment| **segment != recovered.used);
     cold_segments.for_each(|&segment| segments.mark_cold(segment));
     segments.exceed_limit(0);
+
     let mut cursor = recovered.cursor;
     // The previous process may have stopped after a segment that it considered written but that is
     // spare.
@@ -203,6 +209,7 @@ async fn start_writing(
         && (segments.has_reserve() || segments.size(cursor.segment) <= options.segment_size);
     let resumes =
         recovered.clean && can_resume && (options.encryption.is_none() || recovered.used == 0);
+
     if !resumes && !planted(Bug::IncarnationReusedAfterCrash) {
         // The replayed data may exist only in a cache, but counts as durable from now on, so flush
         // it. The main stream's last segment need not be among the newest, because the cold stream
@@ -212,6 +219,7 @@ async fn start_writing(
         for segment in unflushed {
             disk_io.flush(Area::Segment(segment)).await?;
         }
+
         superblock.incarnation = recovered.incarnation + 1;
         superblock.incarnation_start = cursor.sequence + 1;
         // Put the cursor at the end of the last used segment, so that the next record allocates an
@@ -220,6 +228,7 @@ async fn start_writing(
         let offset = segments.size(recovered.used);
         cursor = Cursor { segment, offset, ..cursor };
     }
+
     superblock.durable_upto = superblock.durable_upto.max(cursor.sequence);
     superblock.tail = None;
     // Blank segments may hold remains of a write until they are renumbered, so the mark must cover
@@ -229,6 +238,7 @@ async fn start_writing(
     write_superblock(&mut disk_io, &mut superblock).await?;
     write_superblock(&mut disk_io, &mut superblock).await?;
     ensure_segments(&mut disk_io, &mut segments, cursor).await?;
+
     let mut keyring = recovered.keyring;
     let salt: Option<Salt> = options.encryption.as_ref().map(|Encryption { seed, .. }| {
         seed.draw("salt", superblock.generation, superblock.incarnation)
@@ -242,6 +252,7 @@ async fn start_writing(
         cold: false,
         salt,
     };
+
     let opened = Opened { incarnation: superblock.incarnation, ..opened };
     let packer = || Packer::new(options.compress, key.clone());
     let write_buffer = WriteBuffer::new(writer, packer(), options.chunk_size, cursor);

@@ -138,6 +138,7 @@ impl<'a> Recovery<'a> {
         let sequence = start.sequence - 1;
         let cursor = Cursor { segment, offset, number: 0, checksum: 0, sequence };
         let start = Position { segment, offset };
+
         Recovery {
             window: Window::new(disk_io),
             superblock,
@@ -176,22 +177,26 @@ impl<'a> Recovery<'a> {
         if self.superblock.start.is_some() {
             self.replay.checkpoint();
         }
+
         for (segment, size) in self.segments.clone() {
             if !self.read_segment(segment, size).await? {
                 break;
             }
         }
+
         let wanted = self.replay.wanted(true);
         self.fetch(&wanted).await;
         if !self.torn && !self.is_clean_tail().await {
             self.end_of_log();
         }
         self.window.close().await;
+
         let used = used.max(self.keep_lost());
         self.report_lost();
         let clean = self.clean && self.damaged.is_empty();
         let incarnation =
             *self.starts.keys().next_back().expect("the superblock has an incarnation");
+
         Ok(Recovered {
             cursor: self.cursor,
             clean,
@@ -217,10 +222,12 @@ impl<'a> Recovery<'a> {
         let mut used = start - u32::from(self.start.offset == 0);
         let mut segments = Vec::new();
         let mut blank = Vec::new();
+
         for (segment, size) in std::mem::take(&mut self.segments) {
             let beyond =
                 self.superblock.high_water.filter(|high_water| high_water.frontier < segment);
             let first = self.window.first_header(segment, size, beyond.is_none()).await;
+
             // Only the first block of a spare file was read; the rest may hold anything.
             let is_unknown = beyond.is_some_and(|high_water| !high_water.is_fresh(segment));
             let is_written = if is_unknown { first.header.is_some() } else { first.written };
@@ -232,6 +239,7 @@ impl<'a> Recovery<'a> {
                 self.unwiped.extend(first.written.then_some(segment));
                 continue;
             }
+
             used = used.max(segment);
             let header = first.header.filter(|header| self.is_ours(header));
             if let Some(header) = header {
@@ -246,6 +254,7 @@ impl<'a> Recovery<'a> {
                 segments.push((segment, size));
             }
         }
+
         self.segments = segments;
         // A write may have lost its header and kept other sectors. Such a file is renumbered, so
         // that no offset is written twice.
@@ -273,6 +282,7 @@ impl<'a> Recovery<'a> {
             if self.is_superseded(segment) {
                 return Ok(true);
             }
+
             let here = Position { segment, offset };
             let next = match self.examine(segment, size, offset).await {
                 Extent::Blank | Extent::BadBlock { torn: true }
@@ -293,6 +303,7 @@ impl<'a> Recovery<'a> {
                     self.on_chunk(here, size, &header, checksum, Some(torn)).await
                 }
             };
+
             match next {
                 Next::Chunk(size) => offset += size,
                 Next::Block => offset += BLOCK_SIZE as u64,
@@ -396,6 +407,7 @@ impl<'a> Recovery<'a> {
         if !self.belongs(here, header) {
             return self.on_bad_block(here, false);
         }
+
         self.durable_seen = self.durable_seen.max(header.durable_upto);
         let size = header.chunk_size() as u64;
         if self.is_obsolete(header) {
@@ -404,6 +416,7 @@ impl<'a> Recovery<'a> {
         if damage == Some(false) {
             self.unexplained.get_or_insert(here);
         }
+
         let expected = self.cursor.sequence + 1;
         let missing = if expected < header.first_sequence {
             Some((self.bad_since(here), header.first_sequence - 1))
@@ -419,9 +432,11 @@ impl<'a> Recovery<'a> {
                 self.report_missing(since, here, expected, last);
             }
         }
+
         self.replay_chunk(here, segment_size, header).await;
         self.chain = Some(header.address.incarnation);
         (self.bad, self.unexplained) = (None, None);
+
         let sequence = header.last_sequence;
         let number = header.number;
         let offset = here.offset + size;
@@ -523,11 +538,13 @@ impl<'a> Recovery<'a> {
         let Position { segment, offset } = here;
         let size = header.chunk_size();
         let window = self.window.at(segment, segment_size, offset, size).await;
+
         // Copy the chunk, because checkpoint pages are fetched through the same window between
         // records.
         let mut chunk = std::mem::take(&mut self.chunk);
         chunk.clear();
         chunk.extend_from_slice(&window[..size]);
+
         let mut start = 0;
         let key = self.keyring.key(segment, None).cloned();
         let mut found = RecordReader::new(header, key.as_deref());
@@ -545,6 +562,7 @@ impl<'a> Recovery<'a> {
                 self.fetch(&wanted).await;
             }
         }
+
         found.end(header);
         self.chunk = chunk;
         self.records += found.count;

@@ -232,6 +232,7 @@ fn examine(scan: &Scan, bytes: Buffer) -> Result<Piece, usize> {
     let mut damaged = 0;
     let mut at = 0;
     let mut sequences: Option<(u64, u64)> = None;
+
     while at < bytes.len() {
         let here = u32::try_from(offset + at as u64).expect("segment offsets fit into 32 bits");
         at += match chunk::examine(&bytes[at..], segment, here) {
@@ -262,6 +263,7 @@ fn examine(scan: &Scan, bytes: Buffer) -> Result<Piece, usize> {
             }
         };
     }
+
     let upto = offset + at as u64;
     let next = (upto < end).then_some(upto);
     Ok(Piece { segment, offset, next, damaged, sequences, bytes, chunks, key: key.clone() })

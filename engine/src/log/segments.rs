@@ -124,9 +124,11 @@ impl Segments {
         let newest = sizes.values().next_back().copied().unwrap_or(0);
         let reserve = (size_new == SEGMENT_SIZE_AUTO).then(|| Reserve::new(bytes, newest));
         let size_new = reserve.as_ref().map_or(size_new, Reserve::segment_size);
+
         // A free file counts as free space. A file of another size must be removed and recreated,
         // so the limit must allow for that.
         let has_other_size = size_max != 0 && sizes.values().any(|size| *size != size_new);
+
         Segments {
             frontier: incarnations.keys().next_back().copied().unwrap_or(0),
             bytes,
@@ -311,6 +313,7 @@ impl Segments {
                 }
             });
         }
+
         if let Some(preparing) = &mut self.preparing
             && (preparing.step == Step::Renamed
                 || preparing.step == Step::ZeroingFailed
@@ -322,6 +325,7 @@ impl Segments {
             let buffer = Buffer::zeroed(BLOCK_SIZE);
             return Some((preparing.segment, Operation::Commit { area, offset, buffer }));
         }
+
         self.lower_limit();
         if self.removing.is_none()
             && let Some(surplus) = self.surplus()
@@ -344,12 +348,14 @@ impl Segments {
             self.retry |= self.is_exhausted && self.has_reserve();
             return Ok(());
         }
+
         let preparing = self.preparing.take().expect("one segment is prepared at a time");
         assert!(preparing.segment == segment, "one segment is prepared at a time");
         if preparing.from.is_some() && preparing.step == Step::Naming && result.is_ok() {
             self.preparing = Some(Preparation { step: Step::Renamed, ..preparing });
             return Ok(());
         }
+
         match result {
             Ok(()) => {
                 self.add_file(segment, preparing.size);

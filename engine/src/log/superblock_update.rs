@@ -121,11 +121,13 @@ impl Engine {
         if self.superblock_update.is_some() || self.failed {
             return;
         }
+
         let is_durable = |checkpoint: &mut Checkpoint| {
             let durable =
                 checkpoint.upto.0 <= self.log.durable && checkpoint.aside_upto <= self.cold.durable;
             durable || planted(Bug::CheckpointAheadOfLog)
         };
+
         if let Some(Checkpoint { start, victims, .. }) = self.checkpoint.take_if(is_durable) {
             self.superblock.provisional = None;
             self.superblock.start = Some(Start {

@@ -66,6 +66,7 @@ impl<'a> Window<'a> {
         let mut first = SegmentProbe { header: None, written: false, recycled: false };
         let search_end = if thorough { GROUP_SIZE_MAX as u64 } else { 0 };
         let mut offset = 0;
+
         while offset < size && first.header.is_none() {
             if offset == 0 {
                 self.load(segment, 0, BLOCK_SIZE).await;
@@ -74,6 +75,7 @@ impl<'a> Window<'a> {
                 let end = if offset < search_end { search_end.min(size) } else { size };
                 self.at(segment, end, offset, BLOCK_SIZE).await;
             }
+
             let bytes = self.bytes.as_ref().expect("the window is loaded");
             let block = &bytes[(offset - self.start) as usize..][..BLOCK_SIZE];
             match chunk::header(block, segment, offset as u32) {
@@ -84,6 +86,7 @@ impl<'a> Window<'a> {
                 Err(Extent::Stale) => first.recycled = true,
                 Err(extent) => first.written |= extent != Extent::Blank,
             }
+
             offset += BLOCK_SIZE as u64;
             // In a recycled file, blocks without a header may be old content.
             let holds_nothing = !first.written || thorough && first.recycled;
@@ -91,6 +94,7 @@ impl<'a> Window<'a> {
                 break;
             }
         }
+
         // Only a valid header proves that a recycled file was written again.
         let is_unreadable = thorough && self.has_failed(segment, 0, BLOCK_SIZE);
         first.written =
@@ -123,6 +127,7 @@ impl<'a> Window<'a> {
         let ahead = self.disk_io.read_ahead_range();
         let is_prefetched =
             ahead.is_some_and(|(area, from, _)| (area, from) == (Area::Segment(segment), end));
+
         if !is_next || !is_prefetched {
             self.load(segment, offset, piece(offset)).await;
         } else {
@@ -146,6 +151,7 @@ impl<'a> Window<'a> {
             (self.start, self.bytes) = (offset, Some(whole));
             self.keep(last);
         }
+
         let end = self.start + self.bytes.as_ref().map_or(0, |bytes| bytes.len() as u64);
         if is_next && end < size {
             let area = Area::Segment(segment);

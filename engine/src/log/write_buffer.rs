@@ -224,6 +224,7 @@ impl WriteBuffer {
         // Cold groups are small, because a commit may be queued behind them.
         let group_size_max = if self.writer.cold { COLD_GROUP_SIZE_MAX } else { GROUP_SIZE_MAX };
         let mut size = 0;
+
         while let Some(next) = self.filling.front() {
             let chunk_size = chunk::chunk_size(next.payload.len());
             size += chunk_size;
@@ -234,6 +235,7 @@ impl WriteBuffer {
             if !same || end_max < u64::from(next.address.offset) + chunk_size as u64 {
                 break;
             }
+
             let next = self.filling.pop_front().expect("checked above");
             let last = self.filling.front().map_or(self.cursor.sequence, |after| after.first - 1);
             self.cursor.number += 1;
@@ -253,6 +255,7 @@ impl WriteBuffer {
                 payload_size: next.payload.len() as u32,
                 salt: self.writer.salt,
             };
+
             let buffer = self.spares.buffer(header.chunk_size());
             let (buffer, checksum) = chunk::encode(&header, &next.payload, buffer);
             self.cursor.checksum = checksum;

@@ -604,9 +604,11 @@ impl Arena {
         let queue = segment.queue;
         let used = segment.used();
         assert!(segment.dead == used, "a freed segment has no live items");
+
         let chain = &mut self.chains[queue as usize];
         chain.bytes -= u64::from(used + segment.waste);
         chain.dead -= u64::from(used);
+
         if number == chain.newest && !segment.is_closed && segment.items.capacity() == SEGMENT_BYTES
         {
             // Keep the allocation, because the next item would need a new segment at once.
@@ -617,9 +619,11 @@ impl Arena {
             }
             return;
         }
+
         if !planted(Bug::BudgetLeak) {
             segment.items = Vec::new();
         }
+
         let older = segment.older;
         let newer = segment.newer;
         match newer {
@@ -631,6 +635,7 @@ impl Arena {
             NONE => chain.oldest = newer,
             older => self.segments[older as usize].newer = newer,
         }
+
         if chain.cursor == number {
             chain.cursor = newer;
         }

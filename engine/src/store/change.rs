@@ -302,12 +302,14 @@ impl Store {
         if header.value_type.has_chunks() {
             self.release_table(address, &header);
         }
+
         self.remove_deadline(slot, tag, header.expires_at_ms, address);
         let key = header.key(self.arena.item(address));
         self.hidden.remove(slot, key, header.value_type);
         if header.value_type.has_timer() {
             self.timers.set(slot, key, None);
         }
+
         if let Some(ordered_index) = &mut self.ordered_index {
             if !header.value_type.is_hidden() {
                 ordered_index.remove(key);
@@ -318,6 +320,7 @@ impl Store {
             self.segment_usage.remove_value(&header);
             self.segment_usage.remove_key(slot, header.key_size as usize);
         }
+
         if self.is_flushed(slot, address) {
             // The flush has counted its removal.
             self.flushed.remove(slot);
@@ -329,6 +332,7 @@ impl Store {
             }
             self.drop_word(slot, tag, address);
         }
+
         self.arena.kill(address);
     }
 
@@ -390,11 +394,13 @@ impl Store {
             }
             return Some(size);
         }
+
         let next = self.sharing.turn_queue.unwrap_or_else(|| {
             self.policy.next(self.sizes(), self.without_spared(self.memory_bytes_max))
         });
         let other = if next == Queue::Main { Queue::Young } else { Queue::Main };
         let mut address = self.candidate(next).or_else(|| self.candidate(other))?;
+
         let mut rival = None;
         if matches!(self.policy.rule(), Rule::Lfu(_))
             && self.arena.queue(address) == Queue::Young
@@ -407,6 +413,7 @@ impl Store {
                 address = main;
             }
         }
+
         let queue = self.arena.queue(address);
         let key = self.key(address);
         let hash = self.hash(key);
@@ -417,6 +424,7 @@ impl Store {
             value_type.has_chunks().then(|| self.table(self.owned_table_id(address)?)).flatten();
         let table_bytes = table.map_or(0, ChunkTable::bytes) as usize;
         let size = key_size as usize + value_size as usize + table_bytes;
+
         if self.spares(expires_at_ms) {
             self.requeue(slot, Tag::of(hash), address, Queue::Spared, usage);
             return Some(size);

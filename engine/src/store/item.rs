@@ -194,6 +194,7 @@ impl Header {
     pub(super) fn read(tier: Tier, item: &[u8]) -> Header {
         let flags = item[1];
         let mut at = 2;
+
         let key_size = match flags & KEY_SIZE_FOLLOWS {
             KEY_SIZE_FOLLOWS => read_varint(item, &mut at) as u32,
             size => u32::from(size),
@@ -207,6 +208,7 @@ impl Header {
             0 => 0,
             _ => u64::from_le_bytes(take(item, &mut at)),
         };
+
         let mut pointer = ValuePointer::default();
         if tier == Tier::BackedByLog {
             let low_offset = u16::from_le_bytes(take(item, &mut at));
@@ -215,6 +217,7 @@ impl Header {
             pointer.location = Location { segment: next(), offset, size: next() };
             pointer.operation = next();
         }
+
         Header {
             usage: usage(item),
             generation: generation(item),

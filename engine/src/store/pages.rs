@@ -205,6 +205,7 @@ impl Store {
         let takes_more = |writer: &Writer<'_, '_>, count: usize| {
             count < count_min || writer.pages.len() < page_count && count < SLICE_COUNT_MAX
         };
+
         let mut writer = Writer::new(append);
         let mut deleted_count = 0;
         let mut hint_count = 0;
@@ -215,6 +216,7 @@ impl Store {
             self.write_tombstone(&mut writer, *slot, key)?;
             deleted_count += 1;
         }
+
         let mut written_hints = BTreeSet::new();
         for &hint in changes.hints.iter().rev() {
             if !takes_more(&writer, deleted_count + hint_count) {
@@ -225,6 +227,7 @@ impl Store {
             }
             hint_count += 1;
         }
+
         let pages = writer.finish()?;
         let bytes = self.clear_changed_flags(&written_hints);
         self.segment_usage.slice_written(number, deleted_count, hint_count, bytes);

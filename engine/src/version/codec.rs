@@ -68,9 +68,11 @@ impl VersionSet {
             (true, false) => FORMAT_WITH_RENEWALS,
             (false, _) => FORMAT_TYPED,
         };
+
         // The context must contain the dots of all entries even if the reader has lost `known`.
         let is_known = |dot: Dot| format != FORMAT_TYPED && known.contains(dot);
         let rest = self.context.dots().filter(|dot| !is_known(*dot) && !own.contains(*dot));
+
         let values = self.siblings.iter().flat_map(|it| &it.value).map(Bytes::len).sum::<usize>();
         let mut target = Vec::with_capacity(values + METADATA_CAPACITY);
         target.push(format);
@@ -79,6 +81,7 @@ impl VersionSet {
             put_sized(&self.counter.encode(), &mut target);
             put_elements(&self.elements, &mut target);
         }
+
         for sibling in &self.siblings {
             put_dot(sibling.dot, &mut target);
             target.put_u64_le(sibling.timestamp.0);
@@ -92,6 +95,7 @@ impl VersionSet {
                 put_number(self.edits.get(&sibling.dot).copied().unwrap_or(0), &mut target);
             }
         }
+
         target
     }
 

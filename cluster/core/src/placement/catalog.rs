@@ -461,6 +461,7 @@ impl Catalog {
         if self.version < VERSION_KEYSPACES && self.last_id != KeyspaceId(0) {
             return Err(CatalogError::VersionTooLow { needed: VERSION_KEYSPACES }.into());
         }
+
         let names = BTreeSet::from_iter(map.nodes().iter().map(|node| &node.name));
         for (name, profile) in &self.profiles {
             if self.version < VERSION_PROFILES {
@@ -469,6 +470,7 @@ impl Catalog {
             names.get(name).ok_or_else(|| MapError::UnknownName(name.clone()))?;
             profile.validate()?;
         }
+
         self.rebalancing.validate(map)?;
         for (altered, mode) in self.built_in.iter().zip(built_in::BUILT_IN_MODES) {
             altered.validate(mode, self.version)?;
@@ -476,6 +478,7 @@ impl Catalog {
         if self.version < VERSION_REDIS_PORT && self.redis_state != RedisState::default() {
             return Err(CatalogError::VersionTooLow { needed: VERSION_REDIS_PORT }.into());
         }
+
         for voters in [&self.voters, &self.previous_voters] {
             if !voters.is_empty() && self.version < VERSION_LEARNERS {
                 return Err(CatalogError::VersionTooLow { needed: VERSION_LEARNERS }.into());
@@ -485,6 +488,7 @@ impl Catalog {
                 return Err(invalid("the voters of the map must be distinct members"));
             }
         }
+
         let mut previous = KeyspaceId(0);
         for (index, keyspace) in self.keyspaces.iter().enumerate() {
             if keyspace.id <= previous || self.last_id < keyspace.id {
@@ -502,6 +506,7 @@ impl Catalog {
             }
             keyspace.validate(map)?;
         }
+
         match self.shards().count() {
             count if SHARD_TOTAL_MAX < count => Err(invalid(format!(
                 "the keyspaces would have {count} shards in total, but the maximum is \

@@ -60,8 +60,10 @@ impl PlacementMap {
             catalog::VERSION_FIRST => VERSION_WITH_EXPECTED,
             _ => VERSION_WITH_CATALOG,
         };
+
         let mut out = Vec::from([version]);
         out.extend(self.epoch.to_le_bytes());
+
         out.extend((self.nodes.len() as u16).to_le_bytes());
         for node in &self.nodes {
             out.extend(node.replica.0.to_le_bytes());
@@ -69,10 +71,12 @@ impl PlacementMap {
             put_address(&mut out, node.peer_address);
             put_address(&mut out, node.client_address);
         }
+
         out.extend((self.shards.len() as u16).to_le_bytes());
         for shard in &self.shards {
             put_voters(&mut out, &shard.voters);
         }
+
         out.push(self.keyspaces.len() as u8);
         for keyspace in &self.keyspaces {
             out.push(keyspace.number);
@@ -86,6 +90,7 @@ impl PlacementMap {
                 Durability::Group => 1,
             });
         }
+
         if version != VERSION {
             out.extend((self.expected.len() as u16).to_le_bytes());
             self.expected.iter().for_each(|name| put_name(&mut out, name));
@@ -102,6 +107,7 @@ impl PlacementMap {
         let mut reader = Reader { bytes, offset: 0 };
         let version = reader.version(VERSION_WITH_CATALOG)?;
         let epoch = reader.u64("the epoch")?;
+
         let mut nodes = Vec::new();
         for _ in 0..reader.u16("the number of nodes")? {
             nodes.push(NodeInfo {
@@ -111,14 +117,17 @@ impl PlacementMap {
                 client_address: reader.address()?,
             });
         }
+
         let mut shards = Vec::new();
         for _ in 0..reader.u16("the number of shards")? {
             shards.push(ShardPlacement { voters: reader.voters()? });
         }
+
         let mut keyspaces = Vec::new();
         for _ in 0..reader.u8("the number of keyspaces")? {
             keyspaces.push(reader.keyspace()?);
         }
+
         let mut expected = Vec::new();
         if version != VERSION {
             for _ in 0..reader.u16("the number of pending members")? {
@@ -128,6 +137,7 @@ impl PlacementMap {
                 return Err(reader.expected("a pending member"));
             }
         }
+
         let catalog =
             if version == VERSION_WITH_CATALOG { reader.catalog()? } else { Catalog::default() };
         reader.end()?;
@@ -139,6 +149,7 @@ impl MapCommand {
     /// Encodes the command.
     pub fn encode(&self) -> Vec<u8> {
         let mut out = Vec::from([VERSION]);
+
         match self {
             MapCommand::ReplaceNode { name, old, new, peer_address, client_address } => {
                 out.push(REPLACE_NODE);
@@ -189,6 +200,7 @@ impl MapCommand {
                 put_name(&mut out, name);
             }
         }
+
         out
     }
 
@@ -196,6 +208,7 @@ impl MapCommand {
     pub fn decode(bytes: &[u8]) -> Result<MapCommand, MapError> {
         let mut reader = Reader { bytes, offset: 0 };
         reader.version(VERSION)?;
+
         let command = match reader.u8("a command tag")? {
             REPLACE_NODE => MapCommand::ReplaceNode {
                 name: reader.name()?,
@@ -239,6 +252,7 @@ impl MapCommand {
             }
             _ => return Err(reader.expected("a command tag")),
         };
+
         reader.end()?;
         Ok(command)
     }

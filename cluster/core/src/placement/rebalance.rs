@@ -152,6 +152,7 @@ fn plan_repairs(view: &View<'_>, step: &mut Step) {
     let mut planner = Planner::new(map, |node| view.state(node) == MemberState::Ready);
     let mut repairs = Vec::new();
     let has_loss = |shard: &ShardView<'_>| view.to_replace(shard).next().is_some();
+
     for shards in view.keyspaces().filter(|shards| shards.iter().any(has_loss)) {
         let entry = map.catalog().get(shards[0].id.keyspace);
         let mut layout =
@@ -167,14 +168,17 @@ fn plan_repairs(view: &View<'_>, step: &mut Step) {
                 step.unplaced += 1;
             }
         }
+
         let planned = shards.iter().zip(layout.replicas(map));
         repairs.extend(planned.filter(|(shard, new)| shard.replicas != new));
     }
+
     repairs.sort_by_key(|(shard, _)| (!shard.mode.is_durable(), view.copy_count(shard)));
     let is_repairing = |it: &&ShardView<'_>| {
         view.is_advancing(it) && view.copy_count(it) < it.replicas.voters.len()
     };
     let free = view.moves_max().saturating_sub(view.shards.iter().filter(is_repairing).count());
+
     Probe::RepairPlanned.reach_if(|| !repairs.is_empty());
     Probe::RepairsLimited.reach_if(|| free < repairs.len());
     step.pending = repairs.len();

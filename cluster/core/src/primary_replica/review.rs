@@ -56,9 +56,11 @@ impl Replicator {
         if self.stops_with_cluster(now) {
             return;
         }
+
         self.review.members = members;
         self.add_substitutes();
         let refilling = self.advance_followers(effects);
+
         self.review.is_settled = false;
         if self.review.is_proposing || self.map.epoch() < self.review.next_epoch {
             return;
@@ -67,6 +69,7 @@ impl Replicator {
         if now < self.review.next_at {
             return;
         }
+
         let mut changes = self.plan_handovers();
         let handed_over: BTreeSet<ShardId> = changes.iter().map(|(id, _)| *id).collect();
         self.plan_in_sync_sets(&handed_over, &refilling, &mut changes);
@@ -75,11 +78,13 @@ impl Replicator {
         if is_hub {
             self.plan_failovers(&mut changes);
         }
+
         let awaits_fences = is_hub && self.map.is_changing_voters();
         self.review.is_settled = changes.is_empty()
             && refilling.is_empty()
             && !self.review.awaits_acks
             && !awaits_fences;
+
         let change = if !changes.is_empty() {
             Change::SetPrimaries(changes)
         } else if awaits_fences && self.map.epoch() <= self.leases.fenced_epoch() {
@@ -87,6 +92,7 @@ impl Replicator {
         } else {
             return;
         };
+
         self.review.is_proposing = true;
         effects.push(Effect::Propose(CatalogCommand { at_epoch: self.map.epoch(), change }));
     }
@@ -144,14 +150,17 @@ impl Replicator {
         let mut changes = Vec::new();
         let members = &self.review.members;
         let keeps_copies = self.is_upgraded();
+
         for (id, state) in &mut self.primaries {
             let Some(shard) = self.map.catalog().shard(*id) else { continue };
             let Some(old) = &shard.primary else { continue };
             let followers = &*state.followers_mut();
+
             let is_in_sync = |node| {
                 let is_ready = |it: &Follower| it.is_listed && it.progress == Progress::InSync;
                 followers.iter().any(|follower| follower.node == node && is_ready(follower))
             };
+
             if let Some(node) = members.handover(*id, shard, old, is_in_sync) {
                 let is_kept = |it: &ReplicaId| {
                     keeps_copies && *it != node && !members.status(*it).is_stopping
@@ -169,6 +178,7 @@ impl Replicator {
                 ));
             }
         }
+
         if self.review.awaits_acks {
             return Vec::new();
         }
@@ -193,6 +203,7 @@ impl Replicator {
             let Some(shard) = self.map.catalog().shard(*id) else { continue };
             let Some(old) = &shard.primary else { continue };
             let status = |node| self.review.members.status(node);
+
             let has_copy = |it: &Follower| match it.is_listed {
                 true => it.is_complete(),
                 false => it.progress == Progress::InSync && !refilling.contains(&it.node),
@@ -202,6 +213,7 @@ impl Replicator {
             };
             let keeps_all =
                 status(old.node).is_stopping || state.followers_mut().iter().any(is_missing);
+
             // Any change of the map ends the pause of an abandoned handover.
             let mut voters = Vec::new();
             let mut has_changed = state.handover() == Handover::Proposed;
@@ -216,6 +228,7 @@ impl Replicator {
                 follower.is_proposed |= is_wanted && !follower.is_listed;
                 voters.extend(is_wanted.then_some(node));
             }
+
             if has_changed {
                 Probe::InSyncSetChanged.reach();
                 voters.sort_unstable();

@@ -20,6 +20,7 @@ impl Replicator {
         }
         self.map = map.clone();
         let me = self.me;
+
         self.primaries.retain(|id, shard| {
             let primary = map.catalog().shard(*id).and_then(|shard| shard.primary.as_ref());
             let epoch = shard.serving().epoch;
@@ -33,14 +34,17 @@ impl Replicator {
             }
             stays
         });
+
         for (id, _, shard) in map.catalog().shards() {
             self.adopt_shard(id, shard, effects);
         }
         self.copies.retain(|id, _| map.catalog().shard(*id).is_some());
         self.retain_restored();
         self.report_missing_copies();
+
         self.streams.on_map(map.epoch(), now);
         self.commit(effects);
+
         // Last, because the heartbeat promises that this node has stopped serving the lost shards.
         self.leases.set_map(map, now);
         self.leases.announce(now, effects);
@@ -105,6 +109,7 @@ impl Replicator {
         let is_primary = self.me.is(primary);
         // A stopping primary may use any node as a replica.
         let is_stopping = self.leases.is_stopping(primary.node);
+
         if let Some(copy @ (_, epoch)) = self.copies.remove(&id) {
             let is_replica = epoch == primary.epoch && (shard.replicas.contains(me) || is_stopping);
             let is_kept = match self.restored.contains(id) {
@@ -117,6 +122,7 @@ impl Replicator {
                 effects.push(Effect::Discard(id));
             }
         }
+
         if is_primary {
             let state = self.primaries.entry(id).or_insert_with(|| {
                 Probe::ReplicaPromoted.reach_if(|| primary.inherited_epoch != 0);
@@ -128,6 +134,7 @@ impl Replicator {
                     shard.replicas.contains(it) || primary.in_sync.contains(it)
                 });
             }
+
             let others = shard.replicas.voters.iter().chain(&primary.in_sync.voters);
             others.filter(|node| **node != me).for_each(|node| state.add_follower(*node));
             state.set_listed(&primary.in_sync);

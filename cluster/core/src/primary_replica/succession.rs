@@ -48,6 +48,7 @@ impl Members {
         if !status.has_failed && !has_restarted {
             return None;
         }
+
         let has_restored = self.has_restored(old);
         // The successor has the only copy for a while, which is safer on a node that has not just failed.
         let has_running_replica = old.in_sync.voters.iter().any(|node| {
@@ -57,9 +58,11 @@ impl Members {
         if has_restored && !status.lacks_copies && !has_running_replica {
             return status.is_available.then(|| self.appoint(old.node, old));
         }
+
         if VERSION_ONE_FAILURE <= self.version && self.awaits_copy(old, has_restarted) {
             return None;
         }
+
         // A stopping node with the last copy takes the shard, and hands it over before it exits.
         let mut holders = old.in_sync.voters.iter().filter(|node| !self.status(**node).has_failed);
         if VERSION_CACHE <= self.version
@@ -68,6 +71,7 @@ impl Members {
         {
             return Some(self.appoint(*node, old));
         }
+
         let is_preferred: [&dyn Fn(ReplicaId) -> bool; 6] = [
             &|node| old.in_sync.contains(node) && !self.status(node).lacks_copies,
             &|node| node == old.node && has_restored,
@@ -76,6 +80,7 @@ impl Members {
             &|node| replicas.contains(node),
             &|_| true,
         ];
+
         for is_preferred in is_preferred {
             let mut candidates = self.in_turn(id).filter(|node| {
                 let status = self.status(*node);

@@ -59,6 +59,7 @@ impl Replica {
         if ballot.replica != from {
             return;
         }
+
         let is_repeat = ballot == self.promised;
         let votes_twice = self.algorithm() == Algorithm::Raft
             && self.promised < ballot
@@ -68,9 +69,11 @@ impl Replica {
             let message = Message::Reject { promised: self.promised };
             return effects.push(Effect::Send { to: from, message, after: None });
         }
+
         if !self.has_log_to_lead(request) || self.missed_own_removal(from, commit) {
             return;
         }
+
         if !is_repeat {
             if !self.may_elect(now, from, ballot, transfer) {
                 return;
@@ -81,6 +84,7 @@ impl Replica {
             self.become_follower(now, None, effects);
             self.persist(now, true, Vec::new(), effects);
         }
+
         let accepted = match self.algorithm() {
             Algorithm::Paxos => self.log.entries_from(commit.next()).cloned().collect(),
             Algorithm::Raft => Vec::new(),

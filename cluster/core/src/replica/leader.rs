@@ -360,6 +360,7 @@ impl Replica {
             return;
         }
         leadership.heartbeat_at = self.timing.next_heartbeat(now);
+
         if leadership.transfer.as_ref().is_some_and(|transfer| transfer.until <= now) {
             Probe::TransferTimedOut.reach();
             leadership.transfer = None; // The transfer timed out.
@@ -368,6 +369,7 @@ impl Replica {
                 return self.campaign(now, effects);
             }
         }
+
         let State::Leader(leadership) = &mut self.state else { return };
         leadership
             .remove_idle_learner(now, Micros(LEARNER_IDLE_TIMEOUTS * self.timing.election_max.0));
@@ -376,6 +378,7 @@ impl Replica {
             Probe::QuorumLost.reach();
             return self.become_follower(now, None, effects);
         }
+
         let commit = self.log.commit();
         let State::Leader(leadership) = &mut self.state else { return };
         let own_disk_lags = leadership.own_disk_lags(now, commit, timeout);
@@ -386,6 +389,7 @@ impl Replica {
         {
             return;
         }
+
         self.contact_learners(now, effects);
         self.start_round(now, effects);
         self.send_take_over_if_ready(effects);

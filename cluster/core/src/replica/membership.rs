@@ -114,10 +114,12 @@ impl Replica {
         effects: &mut Effects,
     ) -> bool {
         assert!(new_voter != self.id, "a non-voting leader cannot accept proposals");
+
         let ballot = self.promised;
         let commit = self.log.commit();
         let next = self.log.last().next();
         let State::Leader(leadership) = &mut self.state else { return false };
+
         let known = leadership.learner.as_ref().is_some_and(|known| known.replica == new_voter);
         if !known {
             leadership.remove_learner();
@@ -130,6 +132,7 @@ impl Replica {
             progress.request_ack(new_voter, ballot, &self.log, effects);
             leadership.peers.insert(new_voter, progress);
         }
+
         let target = leadership.learner.as_ref().filter(|_| known).map(|learner| learner.target);
         let (target, set_at) = target.unwrap_or((commit, now));
         let acked = leadership.peers[&new_voter].acked;
@@ -140,6 +143,7 @@ impl Replica {
                 || set_at < now
                     && target <= acked
                     && now.since(set_at) <= self.timing.election_min);
+
         let is_target_stale = target <= acked || self.timing.election_min < now.since(set_at);
         let target = if is_target_stale { (commit, now) } else { (target, set_at) };
         leadership.learner = Some(Learner { replica: new_voter, requested_at: now, target });
@@ -159,6 +163,7 @@ impl Replica {
         let is_configuration_committed = self.log.is_configuration_committed();
         let is_voter = self.is_voter();
         let State::Leader(leadership) = &mut self.state else { return };
+
         let learner = leadership.learner.as_ref().map(|learner| learner.replica);
         let stays = |peer: &ReplicaId| {
             self.log.has_voter(*peer)
@@ -167,6 +172,7 @@ impl Replica {
         };
         let peers = leadership.peers.keys().copied();
         let removed: Vec<ReplicaId> = peers.filter(|peer| !stays(peer)).collect();
+
         for to in removed {
             // Tell the peer that its removal is committed, so that it stops campaigning.
             let message = Message::Heartbeat { ballot, commit, round: leadership.round };
@@ -175,6 +181,7 @@ impl Replica {
                 leadership.peers.remove(&to);
             }
         }
+
         let is_tracked =
             |voter: ReplicaId| voter == self.id || leadership.peers.contains_key(&voter);
         assert!(self.log.voters().all(is_tracked), "a voter is not tracked as a peer");

@@ -154,12 +154,14 @@ impl Caller {
             let status = node.status();
             let members = node.topology().members;
             let keyspaces = node.keyspaces();
+
             let shards = keyspaces
                 .iter()
                 .filter(|it| it.mode != Mode::MultiMaster)
                 .flat_map(|it| &it.shards);
             let shards_with_leader = shards.clone().filter(|shard| shard.leader.is_some()).count();
             let nodes_connected = members.iter().filter(|member| member.connected).count();
+
             let condition = |(node, found): (String, ReportedCondition)| Condition {
                 node,
                 kind: found.kind,
@@ -169,6 +171,7 @@ impl Caller {
             };
             let conditions: Vec<Condition> =
                 node.cluster_conditions().into_iter().map(condition).collect();
+
             let nodes = members.len();
             let shards = shards.count();
             Ok(Status {
@@ -219,12 +222,14 @@ impl Caller {
         self.call(Operation { name: "evenkeel|shards", class: Class::Monitor }, async move |call| {
             let node = call.authorize(MONITOR)?;
             let info = call.keyspace_info(node, keyspace)?;
+
             // Every key range has keys of all hash slots.
             let count = if info.partitioner == Some(Partitioner::Range) {
                 1
             } else {
                 info.shards.len() as u32
             };
+
             let describe = |(number, shard): (u32, &evenkeel_node::api::KeyspaceShard)| {
                 let current: BTreeSet<&String> =
                     shard.in_sync.iter().chain(&shard.leader).collect();
@@ -242,6 +247,7 @@ impl Caller {
                     current_replicas: current.into_iter().cloned().collect(),
                 }
             };
+
             let mut shards: Vec<Shard> = (0..).zip(&info.shards).map(describe).collect();
             if info.mode.uses_consensus() {
                 let states = node.clone().keyspace_shard_states(info.number).await?;

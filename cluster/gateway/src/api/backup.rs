@@ -75,6 +75,7 @@ impl Caller {
             let node = Rc::clone(call.authorize_admin(None, &[])?);
             let mut reservation = call.reservation();
             reservation.grow(BUFFER_SIZE).await?;
+
             let detach = || Call {
                 origin: Rc::clone(&call.origin),
                 operation: BACKUP,
@@ -89,6 +90,7 @@ impl Caller {
                 client: None,
                 collections: Vec::new(),
             };
+
             // These report a lost quorum while the request can still fail as a whole.
             let header = backup::read_header(&mut source).await.map_err(to_error)?;
             let store = &call.shared().security.authenticator.store;
@@ -99,6 +101,7 @@ impl Caller {
             } else {
                 store.read(&source.node).await.map_err(ApiError::for_read)?.encode()
             };
+
             let created = source.keyspaces.iter().filter_map(define).collect();
             let (sender, receiver) = mpsc::channel(1);
             source.client = Some(sender.clone());

@@ -187,10 +187,12 @@ impl Call {
         let mut results = Vec::with_capacity(operations.len());
         let mut operations = operations.into_iter().peekable();
         let mut total_size = 0;
+
         while operations.peek().is_some() {
             let mut window = Vec::new();
             let mut estimate = 0;
             let mut largest_put = 0;
+
             while let Some(operation) = operations.next_if(|_| estimate < WINDOW_SIZE_MAX) {
                 let operation = operation.and_then(|it| it.check_room(total_size));
                 match &operation {
@@ -203,6 +205,7 @@ impl Call {
                 }
                 window.push(operation);
             }
+
             let mut reservation = self.reservation();
             let reserved = reservation.grow(estimate).await;
             let start = |operation: Result<BatchOperation>| {
@@ -211,6 +214,7 @@ impl Call {
                 async move { started?.await }
             };
             let finished = join_all(window.into_iter().map(start)).await;
+
             let size: usize = finished.iter().flatten().map(BatchResult::size).sum();
             held.add(size);
             total_size += size;
@@ -397,6 +401,7 @@ fn start_multi_master(
     order: &PipelineOrder,
 ) -> Result<Started> {
     let versioned = |command| node.execute_versioned(keyspace, command, order);
+
     let (execution, convert): (Execution, fn(Reply) -> Option<BatchResult>) = match operation {
         BatchOperation::Get { key } => {
             (versioned(VersionedCommand::Get { key, details: true }), |it| {
@@ -426,6 +431,7 @@ fn start_multi_master(
             (execution, |reply| Some(BatchResult::Delete { existed: reply != Reply::Integer(0) }))
         }
     };
+
     Ok(Box::pin(
         async move { convert(finish(execution).await?).ok_or_else(ApiError::unexpected_reply) },
     ))

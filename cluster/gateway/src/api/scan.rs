@@ -94,6 +94,7 @@ impl Caller {
             }
             let limit = scan.check()?;
             call.argument.set(scan.prefix.clone());
+
             // An ordered token has a key, so the caller must be allowed to see all keys of the range.
             let sees_all = call.allows(Access::Key(Permission::Scan, keyspace, &scan.prefix));
             let position = match scan.page_token.as_str() {
@@ -101,6 +102,7 @@ impl Caller {
                 "" => Position::Cursor { cursor: 0, after: None },
                 token => Position::decode(token).ok_or_else(invalid_token)?,
             };
+
             let mut reservation = call.reservation();
             reservation.grow(limit * KEY_SIZE_MAX).await?;
             let (keys, next) = match position {
@@ -113,6 +115,7 @@ impl Caller {
                 }
             };
             drop(reservation);
+
             let is_multi_master = node.keyspace_mode(keyspace) == Some(Mode::MultiMaster);
             let page = if scan.with_values || scan.with_metadata && is_multi_master {
                 call.add_values(keyspace, (keys, next)).await?
@@ -175,12 +178,14 @@ impl Call {
         let deadline_us = evenkeel_runtime::clock::monotonic_us() + DURATION_US_MAX;
         let count = if prefix.is_empty() { limit } else { LIMIT_MAX }.to_string();
         let mut listed = Vec::new();
+
         for _ in 0..CALL_COUNT_MAX {
             let start = cursor.to_string();
             let words: [&[u8]; 6] =
                 [b"SCAN", start.as_bytes(), b"MATCH", &pattern, b"COUNT", count.as_bytes()];
             let reply = finish(node.parse_and_invoke(keyspace, &words, &order)).await?;
             let (next, keys) = scan::parts(reply).ok_or_else(ApiError::unexpected_reply)?;
+
             let is_wanted = |key: &Bytes| {
                 key.starts_with(prefix) && self.allows(Access::Key(Permission::Scan, keyspace, key))
             };
@@ -192,6 +197,7 @@ impl Call {
             {
                 keys.drain(..=index);
             }
+
             let room = limit - listed.len();
             let position = |key: &Bytes| Position::Cursor { cursor, after: Some(key.clone()) };
             listed.extend(keys.iter().take(room).map(|key| (key.clone(), position(key))));
@@ -200,6 +206,7 @@ impl Call {
             } else if next == 0 {
                 return Ok((listed, None));
             }
+
             cursor = next;
             if listed.len() == limit || deadline_us < evenkeel_runtime::clock::monotonic_us() {
                 break;
@@ -233,6 +240,7 @@ impl Call {
         keys.retain(|(key, _)| self.allows(Access::Key(Permission::Read, keyspace, key)));
         let gets =
             keys.iter().map(|(key, _)| Ok(BatchOperation::Get { key: key.clone() })).collect();
+
         let mut entries = Vec::new();
         let mut last = None;
         let mut size = 0;
@@ -250,11 +258,13 @@ impl Call {
                 }
                 Err(error) => return Err(error),
             };
+
             size += key.len() + item.as_ref().map_or(0, |it| it.value.len());
             if PAGE_SIZE_MAX < size && last.is_some() {
                 next = last;
                 break;
             }
+
             let metadata = item.as_ref().map(|it| Metadata {
                 kind: Kind::String,
                 length: it.value.len() as u64,
@@ -263,6 +273,7 @@ impl Call {
             entries.push(Entry { key, item, metadata });
             last = Some(position);
         }
+
         Ok(Page { entries, next_page_token: next.as_ref().map(Position::encode) })
     }
 }

@@ -53,6 +53,7 @@ pub(super) fn start<S: Service>(
     let row = command.row;
     let command = command.into_owned();
     client.waiter.replace(Rc::downgrade(&waiter));
+
     let mut reply: PendingReply = Box::pin(async move {
         let refusal = || {
             check_again(&shared, &client, |need| check_data(&command.borrowed(), keyspace, need))
@@ -60,6 +61,7 @@ pub(super) fn start<S: Service>(
                 .map(|it| Reply::Error(error_text(&it)))
         };
         let reply = node.pop_blocking(keyspace, &pop, &order, &waiter, &refusal).await;
+
         if reply.is_error() && reply == closing_error() {
             // Libraries repeat a command after a closed connection, but pass an error to the worker.
             client.close(CloseReason::Killed);
@@ -74,6 +76,7 @@ pub(super) fn start<S: Service>(
         }
         if is_resp3 { row.reply_for_resp3(reply) } else { reply }
     });
+
     (&mut reply).now_or_never().map_or_else(
         || {
             ctx.session.cancel_wait = Some(Rc::default());

@@ -79,6 +79,7 @@ fn hello<S: Service>(ctx: &mut CommandContext<'_, S>, hello: &Hello<'_>) -> Outc
     if ctx.shared.security.must_log_in(&ctx.client.identity) {
         return Outcome::error(HELLO_NEEDS_LOGIN);
     }
+
     if let Some(name) = hello.name
         && let Err(text) = client::set_name(ctx.client, name)
     {
@@ -88,6 +89,7 @@ fn hello<S: Service>(ctx: &mut CommandContext<'_, S>, hello: &Hello<'_>) -> Outc
         ctx.session.protocol = protocol;
         ctx.client.protocol_version.set(version(protocol));
     }
+
     let mode = match ctx.shared.service.topology().redirect {
         _ if ctx.client.is_on_sentinel_port.get() => "sentinel",
         true => "cluster",

@@ -72,12 +72,14 @@ impl Call {
         let shared = self.shared();
         let registry = &*REGISTRY.with(Rc::clone);
         let started_us = clock::monotonic_us();
+
         let client = &Rc::new(self.as_client().map_err(|it| access::error_text(&it))?);
         let keyspace = self.keyspace(keyspace).map_err(|it| format!("ERR {}", it.message))?;
         let arguments = &Arguments::from_bytes(words);
         let size_max = shared.limits().bulk_size_max;
         let row = registry.find(arguments);
         let parsed = &row.parse(arguments);
+
         if words.iter().any(|it| size_max < it.len()) {
             return Err(format!("ERR an argument has more than {size_max} bytes"));
         } else if needs_connection(&row.spec, parsed) {
@@ -86,6 +88,7 @@ impl Call {
         access::check(shared, client, keyspace, (row, parsed), arguments)
             .map_err(|it| access::error_text(&it))?;
         traffic::observe(shared, client, keyspace, (row, parsed), arguments);
+
         let mut reservation = self.reservation();
         let size = parsed.reply_size((row, arguments), &shared.service, keyspace);
         reservation
@@ -95,6 +98,7 @@ impl Call {
         if let Some(digests) = scripts::missing(shared, client, &row.spec, arguments) {
             scripts::fetch(shared, client, &digests).await;
         }
+
         let session = &mut Session { keyspace, order: self.order(), ..Session::default() };
         let mut write =
             |reply: Reply| encode(&reply, Protocol::Resp2, shared.reply_size_max(), output);
@@ -111,6 +115,7 @@ impl Call {
             Outcome::Encoded(bytes) => output.extend_from_slice(&bytes),
             Outcome::Nothing => write(Reply::Null),
         }
+
         let counters = &shared.metrics.commands[row.number];
         let duration_us = clock::monotonic_us() - started_us;
         counters.calls.add(1);

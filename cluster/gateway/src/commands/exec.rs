@@ -171,6 +171,7 @@ impl Exec {
     ) -> Outcome {
         let (ticket, is_tracked) = self.add_internal_statements(ctx);
         let Exec { statements, parts, before_writes } = self;
+
         let max = ctx.shared.limits().transaction_size_max;
         if statements.iter().any(Statement::is_script) && ctx.shared.service.node().is_none() {
             return Outcome::error(NEEDS_NODE);
@@ -184,6 +185,7 @@ impl Exec {
                 "ERR with the text of each script, the request is larger than {max} bytes"
             ));
         }
+
         let continues = parts.iter().any(|part| {
             !matches!(
                 part,
@@ -200,6 +202,7 @@ impl Exec {
             turn,
             is_tracked,
         };
+
         let exec = Exec { statements, parts, before_writes };
         let mut reply: PendingReply = Box::pin(running.run(exec, watched));
         // This starts the transaction before any later command of the pipeline.
@@ -252,6 +255,7 @@ impl<S: Service> Running<S> {
         if is_tracked {
             shared.push.tracking.borrow_mut().begin_script(client.id, keyspace);
         }
+
         let size = run_reads(parts.iter_mut().take(before_writes), 0).await;
         let reply = match statements.is_empty() && watched.is_empty() {
             true => Reply::Array(Vec::new()),
@@ -260,6 +264,7 @@ impl<S: Service> Running<S> {
                 service.start_statements(keyspace, statements, &watched, &order).reply().await
             }
         };
+
         let time_us = match reply {
             Reply::Array(replies) => Ok(add_replies(&mut parts, replies, |keys| {
                 retain(&shared, &client, keyspace, keys)
@@ -270,12 +275,14 @@ impl<S: Service> Running<S> {
             let reads = parts.iter().filter_map(Part::result).flat_map(|result| &result.reads);
             shared.track_script_reads(&client, keyspace, reads);
         }
+
         match time_us {
             Ok(time_us) => publish(&shared, &mut parts, ticket, &mut turn, time_us).await,
             Err(_) => drop(ticket),
         }
         Turn::wait(&mut turn).await;
         drop(turn);
+
         if let Err(failure) = time_us {
             return failure;
         }

@@ -64,6 +64,7 @@ pub(super) fn rows<S: Service>() -> Vec<Row<S>> {
         Row::new(admin_spec(name, -2, summary), access, run).grouped()
     };
     let its_admin = rules::keyspace_admin::<S, 3>;
+
     vec![
         Row::new(published("select"), rules::any_user, select)
             .in_multi(InMulti::QueuedIf(is_selected)),
@@ -137,6 +138,7 @@ fn subcommand<S: Service>(
     let service = &ctx.shared.service;
     let security = &ctx.shared.security;
     let verb = words.first().map(|word| word.to_ascii_uppercase()).unwrap_or_default();
+
     Ok(match (verb.as_str(), words.get(1..).unwrap_or_default()) {
         ("HELP", []) => {
             Outcome::Reply(Reply::Array(USAGE.iter().copied().map(Reply::simple).collect()))
@@ -342,6 +344,7 @@ fn unknown_name(name: &str) -> String {
 fn fields(keyspace: &KeyspaceInfo, placement: Option<Reply>) -> Vec<(Reply, Reply)> {
     let number = |number: u64| Reply::Integer(number.try_into().unwrap_or(i64::MAX));
     let with_leader = keyspace.shards.iter().filter(|shard| shard.leader.is_some()).count();
+
     let fields = [
         ("number", number(keyspace.number.into())),
         ("name", Reply::bulk(&keyspace.name)),
@@ -360,12 +363,14 @@ fn fields(keyspace: &KeyspaceInfo, placement: Option<Reply>) -> Vec<(Reply, Repl
         ("keys_here", number(keyspace.status.keys)),
         ("memory_used_here", number(keyspace.status.bytes_used)),
     ];
+
     let altered = keyspace
         .altered
         .options()
         .into_iter()
         .flat_map(|(name, value)| [Reply::bulk(name), Reply::bulk(value)]);
     let partitioner = keyspace.partitioner.map_or(Reply::Null, |it| Reply::bulk(it.name()));
+
     let fields = fields.into_iter().chain(placement.map(|it| ("placement", it)));
     fields
         .chain([

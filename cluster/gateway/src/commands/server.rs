@@ -26,6 +26,7 @@ use crate::topology::{self, View};
 pub(super) fn rows<S: Service>() -> Vec<Row<S>> {
     let describe: RunTyped<S> = on!(ctx, Command::Command(query) => ctx.registry.specs().command_reply(query));
     let key_flags = Spec::new("command|getkeysandflags", -3, FLAG_LOADING, "Returns the keys of a command, and how it accesses them.");
+
     let rows: Vec<Row<S>> = vec![
         typed("command", any_user, describe),
         Row::new(key_flags.in_group("server", "7.0.0"), any_user, |ctx| keys_and_flags(ctx).into()),
@@ -37,11 +38,13 @@ pub(super) fn rows<S: Service>() -> Vec<Row<S>> {
         typed("time", any_user, |_, _| time_reply(clock::wall_us()).into()),
         typed("wait", any_user, on!(ctx, &Command::Wait { replica_count, timeout_ms } => wait::execute(ctx, replica_count, timeout_ms))),
     ];
+
     let cluster_admin = subcommands("evenkeel", on!(ctx, Command::Evenkeel(it) => super::admin::execute(ctx, it)), &[
         ("nodes shards", monitor),
         ("scrub", |_, _, it| Access::Cluster(if is_scrub_status(it) { Permission::Monitor } else { Permission::Admin })),
         ("balance drain join move remove snapshot transfer", admin),
     ]);
+
     let families = [
         rows,
         cluster_admin.into_iter().map(|row| row.in_multi(InMulti::Refused)).collect(),

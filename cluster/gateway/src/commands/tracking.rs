@@ -66,6 +66,7 @@ fn switch<S: Service>(ctx: &mut CommandContext<'_, S>) -> Result<Outcome, String
     (ctx.session.has_caching_choice, ctx.session.tracks_scripts) = (false, false);
     let shared = Rc::clone(ctx.shared);
     let id = ctx.client.id;
+
     if is(ctx.arguments, 2, "off") {
         shared.push.tracking.borrow_mut().stop(ctx.client);
         shared.update_change_subscription();
@@ -75,6 +76,7 @@ fn switch<S: Service>(ctx: &mut CommandContext<'_, S>) -> Result<Outcome, String
     } else if ctx.exec.is_some() {
         return Err(NOT_ALLOWED_IN_MULTI.to_owned());
     }
+
     let (options, prefixes) = parse_options(ctx)?;
     if ctx.client.tracking.get().is_some_and(|old| !may_switch(old.mode, options.mode)) {
         return Err(
@@ -84,6 +86,7 @@ fn switch<S: Service>(ctx: &mut CommandContext<'_, S>) -> Result<Outcome, String
     }
     check_keyspace(&shared.service, ctx.session.keyspace)?;
     let broker = checked_broker(ctx, "client tracking")?;
+
     if let Some(node) = shared.service.node() {
         node.send_due_invalidations();
     }

@@ -81,12 +81,14 @@ fn watch<S: Service>(ctx: &mut CommandContext<'_, S>, keys: Vec<Bytes>) -> Outco
     if session.transaction.is_some() {
         return Outcome::error("ERR WATCH inside MULTI is not allowed");
     }
+
     let limits = ctx.shared.limits();
     let count_max = limits.transaction_count_max;
     if count_max < session.watches.count + keys.len() {
         session.watches.was_rejected = true;
         return Outcome::error(format!("ERR more than {count_max} keys watched"));
     }
+
     let count = keys.len();
     let size = keys.iter().map(Bytes::len).sum::<usize>();
     let total = ctx.shared.metrics.query_bytes.get() as usize;
@@ -95,6 +97,7 @@ fn watch<S: Service>(ctx: &mut CommandContext<'_, S>, keys: Vec<Bytes>) -> Outco
         session.watches.was_rejected = true;
         return Outcome::error(text);
     }
+
     session.watches.count += count;
     session.watches.size += size;
     let versions = Rc::clone(&session.watches.versions);
@@ -134,6 +137,7 @@ pub(crate) fn queue<S: Service>(
     let keyspace = ctx.session.keyspace;
     let arguments = ctx.arguments;
     let transaction = ctx.session.transaction.as_mut().expect("the caller has checked that");
+
     let is_script = row.spec.group == "scripting" && row.spec.has_keys();
     let (first_key, is_write) = match parsed {
         Parsed::Data(command) => (command.keys().next(), command.is_write()),
@@ -147,6 +151,7 @@ pub(crate) fn queue<S: Service>(
     {
         transaction.order = transaction.order.max(row.order);
     }
+
     // Some cluster clients look for a redirect only here.
     if let Some(key) = first_key {
         if !std::mem::replace(&mut transaction.has_key, true) {
@@ -156,6 +161,7 @@ pub(crate) fn queue<S: Service>(
             return moved.clone().into();
         }
     }
+
     let reach = match parsed {
         Parsed::Data(command) if !row.spec.has_keys() => Reach::AllKeys {
             can_be_statement: can_be_statement(command)
@@ -170,6 +176,7 @@ pub(crate) fn queue<S: Service>(
         transaction.aborted = true;
         return Outcome::error(text);
     }
+
     if !transaction.aborted {
         transaction.size += size;
         transaction.reply_size += parsed.reply_size((row, arguments), service, keyspace);
@@ -260,6 +267,7 @@ fn exec<S: Service>(ctx: &mut CommandContext<'_, S>) -> Outcome {
         return Outcome::error("ERR EXEC without MULTI");
     };
     let watches = std::mem::take(&mut ctx.session.watches);
+
     if transaction.aborted {
         return Outcome::error("EXECABORT Transaction discarded because of previous errors.");
     }
@@ -272,6 +280,7 @@ fn exec<S: Service>(ctx: &mut CommandContext<'_, S>) -> Outcome {
     if let Err(denial) = check_queued(ctx, &transaction.commands) {
         return Outcome::error(error_text(&denial));
     }
+
     let mut exec = Exec::new(transaction.first_write.unwrap_or(0));
     let mut local_size = 0;
     for queued in transaction.commands {
@@ -294,6 +303,7 @@ fn exec<S: Service>(ctx: &mut CommandContext<'_, S>) -> Outcome {
             }
         }
     }
+
     exec.start(ctx, watches.versions.take(), transaction.reply_size)
 }
 

@@ -25,6 +25,7 @@ pub(super) fn execute<S: Service>(
     if ctx.exec.is_some() {
         return current_count(ctx);
     }
+
     let service = Rc::clone(&ctx.shared.service);
     let client = Rc::clone(ctx.client);
     let keyspace = ctx.session.keyspace;
@@ -32,11 +33,13 @@ pub(super) fn execute<S: Service>(
     let wanted = usize::try_from(replica_count).unwrap_or(0);
     let is_cancelled = Rc::new(Cell::new(false));
     ctx.session.cancel_wait = Some(Rc::clone(&is_cancelled));
+
     Outcome::pending(async move {
         let node = service.node();
         let followers = node.as_ref().and_then(|node| node.follower_counter(keyspace));
         let mut count = 0;
         let mut pause = PAUSE_MIN;
+
         let wait = async {
             loop {
                 let counted = match (&followers, &node) {
@@ -54,6 +57,7 @@ pub(super) fn execute<S: Service>(
                 pause = PAUSE_MAX.min(2 * pause);
             }
         };
+
         match timeout_ms {
             1..TIMEOUT_MS_MAX => _ = timeout(Duration::from_millis(timeout_ms), wait).await,
             _ => wait.await,

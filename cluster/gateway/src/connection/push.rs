@@ -52,13 +52,16 @@ impl<S: Service> Connection<S> {
         if self.client.is_resp2_subscriber() {
             return pubsub::check_while_subscribed(spec.name);
         }
+
         let Some(options) = self.client.tracking.get() else { return Ok(()) };
         let is_queued = session.transaction.is_some() && !matches!(spec.name, "exec" | "discard");
         if is_queued || spec.name == "multi" || spec.name.starts_with("client|") {
             return Ok(());
         }
+
         let mut has_choice = std::mem::take(&mut session.has_caching_choice);
         session.tracks_scripts = false;
+
         let mut track = |spec: &Spec, arguments: &Arguments<'_>| {
             has_choice |= spec.name == "client|caching";
             let is_cached = match options.mode {
@@ -83,6 +86,7 @@ impl<S: Service> Connection<S> {
             }
             Ok(())
         };
+
         let executed = session.transaction.iter().filter(|_| spec.name == "exec");
         for queued in executed.flat_map(|it| &it.commands) {
             let arguments = match queued {

@@ -55,6 +55,7 @@ impl<S: Service> Connection<S> {
         if !self.may_start(session, row, arguments) {
             return false;
         }
+
         let names = &self.shared.command_names;
         let number = row.number;
         self.shared.metrics.commands_processed.add(1);
@@ -64,6 +65,7 @@ impl<S: Service> Connection<S> {
         if session.mute == Mute::Next {
             session.mute = Mute::Off;
         }
+
         let keyspace = session.keyspace;
         let started_us = stopwatch.since_us();
         let request = Request { number, keyspace, arguments, size, started_us, suppressed };
@@ -71,6 +73,7 @@ impl<S: Service> Connection<S> {
         if !self.client.inbox.is_empty() {
             self.write_pushes(|_| true);
         }
+
         let mut refusal = self.refusal(session, (row, &parsed), &request);
         if session.takes_pushes && refusal.is_none() {
             refusal = self.prepare_for_pushes(session, &row.spec, arguments).err();
@@ -79,6 +82,7 @@ impl<S: Service> Connection<S> {
             self.deny(session, &request, &text);
             return true;
         }
+
         traffic::observe(&self.shared, &self.client, keyspace, (row, &parsed), arguments);
         match &parsed {
             Parsed::Data(command)
@@ -335,6 +339,7 @@ impl<S: Service> Connection<S> {
     ) -> bool {
         // Only `EXEC` is pending inside a transaction. It holds the queued commands until it completes.
         let queued_size = session.transaction.as_ref().map_or(0, |transaction| transaction.size);
+
         let is_invalid = matches!(parsed, Parsed::Invalid(_));
         let is_queued =
             session.transaction.is_some() && !matches!(row.in_multi, InMulti::RunsAtOnce);
@@ -342,6 +347,7 @@ impl<S: Service> Connection<S> {
             true => self.queue(session, (row, parsed), request, limits),
             false => parsed.run(&mut self.command_context(session, request)),
         };
+
         if is_invalid {
             // `WATCH` without a key is harmless, as in Redis.
             session.watches.was_rejected |=
@@ -349,6 +355,7 @@ impl<S: Service> Connection<S> {
             session.record_rejection();
         }
         self.publish(session);
+
         // A rejected command does not count as a failed call. `SELECT` of an absent number does,
         // because it is well formed.
         if let (Outcome::Reply(Reply::Error(text)), Parsed::Raw(_) | Parsed::Invalid(_)) =
@@ -359,6 +366,7 @@ impl<S: Service> Connection<S> {
             self.reject(request, text);
             return false;
         }
+
         // A command that re-enables replies gets a reply itself.
         let enables_replies = matches!(
             parsed.as_typed(),

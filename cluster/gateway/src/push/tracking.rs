@@ -168,10 +168,12 @@ impl Tracking {
         if self.clients.is_empty() {
             return;
         }
+
         let is_writer = |client: &ClientId| {
             origin != 0
                 && self.clients.get(client).and_then(|it| it.tracking.get()?.origin) == Some(origin)
         };
+
         for (_, (_, changed)) in
             self.scripts.iter_mut().filter(|(client, it)| it.0 == keyspace && !is_writer(client))
         {
@@ -182,6 +184,7 @@ impl Tracking {
                 _ => *changed = None,
             }
         }
+
         let first = (keyspace, Bytes::copy_from_slice(key.unwrap_or_default()), 0);
         let from_first = self.entries.range(&first..);
         let last = from_first
@@ -200,12 +203,14 @@ impl Tracking {
                 self.slot_counts[usize::from(slot(&key))] -= 1;
             }
         }
+
         for (client, prefixes) in &self.prefixes {
             let has_prefix = key.is_none_or(|key| prefixes.iter().any(|it| key.starts_with(it)));
             if has_prefix && may_see(&self.clients[client]) {
                 concerned.insert(*client);
             }
         }
+
         concerned
             .into_iter()
             .filter(|it| !is_writer(it))

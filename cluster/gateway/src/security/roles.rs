@@ -162,6 +162,7 @@ impl Principal {
             grant.keyspace == ALL_KEYSPACES || number_of(&grant.keyspace) == Some(keyspace)
         };
         let mut grants = self.grants.iter();
+
         match access {
             Access::Public | Access::Authenticated => true,
             Access::Cluster(permission) => grants.any(|grant| {

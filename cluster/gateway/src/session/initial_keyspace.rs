@@ -138,6 +138,7 @@ impl InitialKeyspace {
             ) => true,
             _ => is_data || spec.has_keys(),
         };
+
         needs_keyspace.then(|| {
             if let InitialKeyspace { name, database: database @ 1.., .. } = self {
                 let first = name.rsplit_once('-').unwrap_or_default().0;
@@ -150,6 +151,7 @@ impl InitialKeyspace {
                      run `evenkeel {remedy}`"
                 );
             }
+
             let setting = match &self.user {
                 Some(user) => format!("evenkeel auth user set {user} --keyspace"),
                 None => "listen.resp_keyspace".to_owned(),

@@ -17,6 +17,7 @@ impl<S: Service> Shared<S> {
             client_output_max = client_output_max.max(client.output_bytes.get());
             client_query_max = client_query_max.max(client.query_bytes.get());
         });
+
         self.run.record_memory(self.service.memory_usage(), &self.metrics);
         let status = &self.service.status();
         let data = InfoData {

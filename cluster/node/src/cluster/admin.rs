@@ -168,6 +168,7 @@ impl Admin {
         let wanted = to.map(|name| self.placement.replica_named(name)).transpose()?;
         let before = self.describe(number).await?;
         let is_voter = |voter: ReplicaId| before.voters.contains(voter);
+
         if let Some(name) = to.filter(|_| wanted.is_some_and(|to| !is_voter(to))) {
             let voters = self.placement.names(&before.voters.voters).join(", ");
             return Err(ErrorKind::FailedPrecondition
@@ -177,6 +178,7 @@ impl Admin {
             return Err(ErrorKind::FailedPrecondition
                 .error(format_args!("{shard} has one voter: nobody else can lead it")));
         }
+
         let is_done = |leader| wanted.map_or(leader != before.leader, |wanted| leader == wanted);
         let deadline_us = runtime::clock::monotonic_us() + COMMAND_TIMEOUT.as_micros() as u64;
         let mut leader = before.leader;
@@ -189,6 +191,7 @@ impl Admin {
                      the target is connected and caught up"
                 )));
             }
+
             if polls % POLLS_PER_TRANSFER == 0 {
                 self.client.try_call(number, Task::Transfer(wanted)).await?;
             }
@@ -232,6 +235,7 @@ impl Admin {
         if !PlantedBug::DrainForgotten.is_planted() {
             self.record_decision(|it| _ = it.excluded.insert(name.to_owned())).await?;
         }
+
         let is_connected_replica = |replica: ReplicaId| self.placement.is_responsive(replica);
         let decided = self.commit_plan(|map| {
             // Look up the name on each attempt, because the node may rejoin with a new replica id
@@ -241,6 +245,7 @@ impl Admin {
                 .map_err(|refusal| ErrorKind::Rejected.error(refusal))
         });
         let decided = decided.await?;
+
         self.move_catalog_shards(|map| {
             let moves = catalog::plan::drain(map, self.placement.replica_named(name)?, is_connected_replica);
             let mut stuck = moves.stuck.iter().filter_map(|id| map.catalog().get(id.keyspace));
@@ -255,6 +260,7 @@ impl Admin {
             }
         })
         .await?;
+
         self.wait_for_system_voters().await;
         for state in self.shard_states_of(self.context.default_shards()).await {
             if state.leader.is_some_and(|leader| self.placement.map().is_part_of(&leader, name)) {
@@ -383,6 +389,7 @@ impl Admin {
             !without.iter().any(|excluded| self.placement.map().is_part_of(name, excluded))
                 && (**name == self.context.config().name || self.peers.is_connected(name))
         };
+
         let candidate = |state: ShardState| {
             let may_move = state.voters == state.voters_wanted && state.lag_max <= LAG_MAX;
             let eligible = state.voters.iter().filter(|name| may_move && is_eligible(name));
@@ -391,6 +398,7 @@ impl Admin {
             let leader = self.placement.replica_named(state.leader.as_ref()?).ok()?;
             Some(((state.shard, leader), ShardLeader { leader, successors }))
         };
+
         let (before, mut after): (Vec<_>, Vec<_>) =
             self.shard_states_of(shards).await.into_iter().filter_map(candidate).unzip();
         plan::spread_leaders_by_weight(&self.placement.map(), &mut after);
@@ -399,6 +407,7 @@ impl Admin {
             .zip(after)
             .filter(|((_, old_leader), planned)| *old_leader != planned.leader);
         let moves: Vec<_> = moves.map(|((shard, _), planned)| (shard, planned.leader)).collect();
+
         for batch in moves.chunks(CONCURRENCY_MAX) {
             let begin = |&(shard, to): &(u16, ReplicaId)| {
                 let this = Rc::clone(self);

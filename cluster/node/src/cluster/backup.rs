@@ -186,6 +186,7 @@ impl BackupClient {
         let mut last_seen_us = runtime::clock::monotonic_us();
         let deadline = last_seen_us + us(self.context.config().request_timeout);
         let holder_timeout_us = us(HOLDER_TIMEOUT.min(self.context.config().request_timeout));
+
         loop {
             let answer = if self.context.is_self(token.holder) {
                 match self.local.lead(&request, self.local.attempt(&request)).await {
@@ -195,9 +196,11 @@ impl BackupClient {
             } else {
                 self.forwarder.forward(token.holder, &request, deadline).await
             };
+
             if let ForwardResult::Reply(reply) = answer {
                 return reply.into_result();
             }
+
             let now_us = runtime::clock::monotonic_us();
             if self.placement.is_responsive(token.holder) {
                 last_seen_us = now_us;

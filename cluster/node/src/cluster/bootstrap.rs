@@ -123,6 +123,7 @@ async fn determine_identity(
     let cluster = &config.cluster;
     let others = cluster.members.iter().filter(|member| member.name != config.name);
     let has_host_names = others.clone().any(|member| member.peer.address().is_none());
+
     let other = |member: &Member| OtherMember {
         responder: if has_host_names { member.name.clone() } else { String::new() },
         member: member.clone(),
@@ -135,12 +136,14 @@ async fn determine_identity(
         .filter(|peer| cluster.members.iter().all(|it| it.peer != **peer))
         .map(|peer| OtherMember::at(peer, log.security));
     let mut others: Vec<OtherMember> = others.map(other).chain(added).collect();
+
     loop {
         let (verdict, earliest_map) = query_all(config, &mut others).await;
         let verdict = match verdict {
             Verdict::MustJoin if planted(Bug::OldIdentityReused) => Verdict::InitialMember,
             verdict => verdict,
         };
+
         match verdict {
             Verdict::InitialMember => {
                 let replica = initial_replica_id(cluster.id, &config.name);
@@ -168,9 +171,11 @@ async fn determine_identity(
             Verdict::NotAMember => log.update([not_a_member(&config.name)]),
             Verdict::Unknown => log.update(others.iter().filter_map(OtherMember::finding)),
         }
+
         // In each round, every member sends its whole map.
         runtime::sleep(RETRY_PAUSE * (1 + others.len() as u32 / 8)).await;
     }
+
     let addresses = resolve_own_addresses(config).await;
     check_name_is_unused(config, log.security, addresses).await?;
     join(config, addresses, &mut others, log).await
@@ -243,6 +248,7 @@ async fn join(
         "the data directory is empty: joining the cluster as a new node"
     );
     let mut known_members = Vec::new();
+
     loop {
         let mut refusal = None;
         for other in &mut *others {
@@ -251,6 +257,7 @@ async fn join(
             else {
                 continue;
             };
+
             // The responder may belong to another bootstrap, so keep tokens only from the member
             // that admits this node.
             let members = reply
@@ -264,6 +271,7 @@ async fn join(
                     known_members.push(member);
                 }
             }
+
             let Ok(map) = PlacementMap::decode(&reply.placement) else { continue };
             check_shard_count(config, &map)?;
             if !reply.refused.is_empty() {
@@ -282,6 +290,7 @@ async fn join(
                 refusal = Some(not_a_member(&config.name));
             }
         }
+
         log.update([refusal.unwrap_or_else(|| not_admitted(others))]);
         runtime::sleep(RETRY_PAUSE).await;
     }
@@ -334,11 +343,13 @@ async fn query_all(
         peer: own_member(config).peer.initial_address(),
         client: own_member(config).client.initial_address(),
     };
+
     for other in others {
         let answer = other.send_join(config, join_request(config, ReplicaId(0), addresses)).await;
         let map = answer.as_ref().and_then(|reply| {
             Some((reply.epoch == 0, PlacementMap::decode(&reply.placement).ok()?))
         });
+
         if let (true, Some((true, theirs))) = (other.member.name.is_empty(), &map) {
             // An empty added node knows no cluster, and lists itself. Otherwise a stale host name
             // has led to an initial member.
@@ -350,6 +361,7 @@ async fn query_all(
             }
             continue;
         }
+
         earliest = earliest
             .into_iter()
             .chain(map.filter(|it| !it.0 || Some(&it.1) != ours.as_ref()))
@@ -358,6 +370,7 @@ async fn query_all(
                     .cmp(&(b.0, b.1.epoch()))
                     .then_with(|| a.1.encode().cmp(&b.1.encode()))
             });
+
         match answer
             .map_or(Verdict::Unknown, |reply| interpret_reply(config, ours.as_ref(), &reply))
         {
@@ -368,6 +381,7 @@ async fn query_all(
             Verdict::Unknown | Verdict::InitialMember => (),
         }
     }
+
     (verdict, earliest.map(|(_, map)| map))
 }
 

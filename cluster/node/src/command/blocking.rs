@@ -96,6 +96,7 @@ impl BlockingPop {
         if !spec.has(FLAG_BLOCKING) {
             return None;
         }
+
         let targets = Vec::from_iter(command.keys().map(Bytes::copy_from_slice));
         if spec.has_stream_keys {
             let read = Read::parse(arguments.skip(1), spec.has(FLAG_WRITE)).ok()?;
@@ -113,6 +114,7 @@ impl BlockingPop {
         } else if command.evaluate(&NoKeys, 0).ok()?.reply.is_error() {
             return None;
         }
+
         let timeout = arguments.get(if spec.key_count_index.is_some() {
             1
         } else {
@@ -123,6 +125,7 @@ impl BlockingPop {
         let keys = if is_move { targets[..1].to_vec() } else { targets.clone() };
         // `BLMPOP timeout numkeys key… end COUNT count`
         let count = arguments.get(keys.len() + 5).filter(|_| !is_move).and_then(parse_integer);
+
         Some(BlockingPop {
             row,
             count: count.map_or(1, |it| it as usize),

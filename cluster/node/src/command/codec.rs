@@ -251,12 +251,14 @@ fn decode_script(arguments: &[Bytes]) -> Option<Script> {
         listings,
         reports_reads,
     } = Header::decode(header.clone()).ok()?;
+
     let count = u32::from_le_bytes(count[..].try_into().ok()?);
     let (keys, values) = inputs.split_at_checked(count as usize)?;
     let source = Source::from_parts(text.clone(), digest, is_read_only);
     let values = values.to_vec();
     let routing_key = keys.first().cloned();
     let keys = if has_keys { keys.to_vec() } else { vec![] };
+
     Some(Script {
         source,
         keys,

@@ -86,6 +86,7 @@ impl Transaction {
     pub(crate) fn evaluate(&self, environment: &Environment<'_>) -> (Reply, Effects) {
         let mut buffer = Buffer::new(environment);
         let destination = environment.destination;
+
         let start = || {
             Budget::start_with(
                 environment.view.chunking().allows_long_work().then_some(long_work::allows_long),
@@ -95,6 +96,7 @@ impl Transaction {
         buffer.usage.is_timed = budget.is_some();
         buffer.usage.allows_long_work = environment.view.chunking().allows_long_work();
         let mut rights = None;
+
         let replies = self.statements.iter().map(|statement| {
             budget
                 .as_ref()
@@ -116,6 +118,7 @@ impl Transaction {
                     Reply::Null
                 }
             };
+
             if budget.is_none() {
                 buffer.usage.check_work(destination)?;
             }
@@ -124,6 +127,7 @@ impl Transaction {
                 && statement.command().is_some_and(|command| command.is_on_collections());
             buffer.usage.add_reply(&reply, is_apart).map(|()| reply)
         });
+
         let (Ok(reply) | Err(reply)) = replies.collect::<Result<_, _>>().map(Reply::Array);
         let reply = match reply {
             _ if long_work::is_stopped() => Reply::error(long_work::STOPPED),

@@ -274,6 +274,7 @@ pub(crate) fn context(bytes: &[u8]) -> Option<Context<'_>> {
                 )),
                 _ => None,
             };
+
             let term_of_evaluation = match kind {
                 KIND_WRITE => LeaderTerm::default(),
                 _ => LeaderTerm { ballot: ballot(&mut reader)?, start_index: reader.u64()? },
@@ -286,10 +287,12 @@ pub(crate) fn context(bytes: &[u8]) -> Option<Context<'_>> {
             };
             let reply = reader.sized()?;
             let count = reader.u32()?;
+
             let conditions = Conditions::Encoded(count, reader);
             if CONDITION_COUNT_MAX < count as usize || conditions.clone().count() < count as usize {
                 return None;
             }
+
             let write = WriteContext {
                 term_of_evaluation,
                 time_ms,

@@ -110,6 +110,7 @@ impl<'a> Candidates<'a> {
         let mut read_bytes = 0;
         let first_count = self.read_count;
         let mut too_new_count = 0;
+
         while !shortage.is_empty()
             && taken.len() < ROUND_KEY_COUNT_MAX
             && key_bytes < ROUND_KEY_BYTES_MAX
@@ -129,6 +130,7 @@ impl<'a> Candidates<'a> {
                 }
                 continue;
             }
+
             // A round takes no key twice.
             let has_read_all = self.segment_count.max(1) as u64 <= self.read_count - first_count;
             if has_read_all || ROUND_READ_BYTES_MAX <= read_bytes {

@@ -70,12 +70,14 @@ impl ReportGossip {
             *table = None;
             return;
         }
+
         let table = table
             .get_or_insert_with(|| ReportTable::new(self.peers.replica().0, runtime::random_u64()));
         // A change goes to the voters, and half of the exchanges are with a voter, so two hops usually suffice.
         if let Some(packet) = self.publish(table, now_us) {
             map.voters().voters.into_iter().for_each(|to| self.send(to, &packet));
         }
+
         if self.next_exchange_us.get() <= now_us {
             self.next_exchange_us.set((now_us + 1).next_multiple_of(EXCHANGE_INTERVAL_US));
             let members = map.nodes().iter().map(|node| node.replica);
@@ -90,6 +92,7 @@ impl ReportGossip {
                 self.send(*to, &table.digest());
             }
         }
+
         if self.next_repeat_us.get() <= now_us {
             self.next_repeat_us.set(next_report_us(now_us));
             map.nodes().iter().for_each(|node| self.deliver(table, node));

@@ -92,10 +92,12 @@ impl ReportTable {
         let mut answer = Packet::default();
         let mut changed = Vec::new();
         let mut size = 0;
+
         if packet.digest.is_some() && packet.digest != self.digest().digest {
             answer.versions =
                 self.entries.iter().map(|(member, it)| (*member, it.version)).collect();
         }
+
         for (member, theirs) in packet.reports {
             let Some(ours) = self.entries.get_mut(&member).filter(|it| it.version < theirs.version)
             else {
@@ -115,6 +117,7 @@ impl ReportTable {
                 changed.push(member);
             }
         }
+
         for (member, version) in packet.versions {
             let Some(ours) = self.entries.get(&member) else { continue };
             if ours.version < version {
@@ -124,6 +127,7 @@ impl ReportTable {
                 answer.reports.insert(member, ours.shifted(-(now_us as i64)));
             }
         }
+
         (Some(answer).filter(|it| *it != Packet::default()), changed)
     }
 }

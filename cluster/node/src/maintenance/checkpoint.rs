@@ -126,6 +126,7 @@ impl Checkpointer {
         self.quota.grant(&plan); // An earlier grant may have ended during the wait.
         let Some((mut start, keyspaces)) = self.mark().await else { return };
         Probe::CheckpointBegun.reach();
+
         let mut upto = Sequence(0);
         let stores = self.storage.stores();
         let reserved = self.quota.reserved_bytes();
@@ -133,6 +134,7 @@ impl Checkpointer {
         let ids = keyspaces.iter().map(|shards| shards.store());
         stores.choose_bases([DEFAULT_ID.into()].into_iter().chain(ids).collect(), allowance);
         let mut victims = plan.victims;
+
         let built_in = PLACEMENT_GROUP..self.context.default_shards().groups().end;
         for number in built_in.chain(keyspaces.into_iter().flat_map(Shards::groups)) {
             loop {
@@ -155,6 +157,7 @@ impl Checkpointer {
                     None => runtime::sleep(POLL_INTERVAL).await,
                 }
             }
+
             // Recovery reads the group's current pages and the values that they refer to, even if
             // those become obsolete later. Their segments must stay.
             let is_referenced =
@@ -163,6 +166,7 @@ impl Checkpointer {
                 let page_segments = self.page_segments(number);
                 victims.retain(|victim| !page_segments.contains(victim) && !is_referenced(*victim));
             }
+
             if buggify_at(BuggifyPoint::SpillAll, "checkpoint-spill") {
                 self.spill.spill_all();
             }
@@ -171,6 +175,7 @@ impl Checkpointer {
                 return;
             }
         }
+
         // Data applied or installed before its group was checkpointed may be in a victim. Entries
         // that were unapplied at that point have been re-appended elsewhere.
         let unapplied = self.groups.unapplied_segments();
@@ -178,6 +183,7 @@ impl Checkpointer {
             |victim: &u32| self.storage.holds_live_bytes(*victim) || unapplied.contains(victim);
         victims.retain(|victim| !is_needed(victim) || planted(Bug::VictimNotRechecked));
         Probe::SegmentsFreed.reach_if(|| !victims.is_empty());
+
         let cold_upto = self.storage.engine().cold_appended();
         let checkpoint = Checkpoint { start, upto, aside_upto: cold_upto, victims };
         self.storage.engine_mut().commit_checkpoint(checkpoint);
@@ -305,11 +311,13 @@ impl Checkpointer {
         if number == PLACEMENT_GROUP {
             return;
         }
+
         let (size_min, page_count) = if buggify_at(BuggifyPoint::KeyByKey, "checkpoint-slices") {
             (0, 0)
         } else {
             (AHEAD_SIZE_MIN, AHEAD_PAGE_COUNT)
         };
+
         let mut slots = self.context.slots_of(number);
         while !slots.is_empty() {
             if self.context.is_stopping() {
@@ -320,6 +328,7 @@ impl Checkpointer {
                 slots = self.context.slots_of(number); // The snapshot replaces all keys.
                 continue;
             }
+
             let step_slots =
                 slots.start..slots.end.min(slots.start.saturating_add(AHEAD_SLOT_COUNT));
             // A bucket that is selected for a new base is not spilled again, so this loop ends.
@@ -328,6 +337,7 @@ impl Checkpointer {
                 self.spill.reload_bucket(number, slot, &mut Hold::default()).await;
                 continue;
             }
+
             let mut is_slice = false;
             let written = self.write_pages(number, |store, append| {
                 let slice = store.write_slice(&step_slots, page_count, append)?;
@@ -337,6 +347,7 @@ impl Checkpointer {
             if is_slice {
                 tracing::debug!(group = number, bytes = written, "wrote a slice of index pages");
             }
+
             if written.is_some() && !is_slice {
                 slots.start = step_slots.end;
             }

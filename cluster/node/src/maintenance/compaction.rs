@@ -81,6 +81,7 @@ impl Compactor {
         let mut pause = PAUSE;
         let mut planner = Planner::default();
         let mut has_cycled = false;
+
         loop {
             match std::mem::take(&mut has_cycled) {
                 // Sleep for the full pause: in a full log, this is when clients have space to
@@ -92,6 +93,7 @@ impl Compactor {
             if self.context.is_stopping() {
                 return;
             }
+
             self.quota.size_reserve();
             let corrupt_segments = self.storage.damage().corrupt_segments();
             let plan = self.snapshot_receiver.plan_compaction(&corrupt_segments).or_else(|| {
@@ -110,6 +112,7 @@ impl Compactor {
                     continue;
                 }
             };
+
             let is_short = plan.is_short;
             let Some(is_futile) = self.cycle(plan).await else { return };
             pause = if is_futile && is_short { IDLE_PAUSE_MAX.min(2 * pause) } else { PAUSE };
@@ -154,20 +157,24 @@ impl Compactor {
         let granted_before = self.storage.engine().granted_space();
         let written = || self.storage.engine().status().chunk_bytes;
         let written_before = written();
+
         self.quota.set_write_reserve(WriteReserve::of(
             &self.storage.engine(),
             self.storage.all_stores(),
             &plan,
         ));
         self.quota.grant(&plan);
+
         self.log_cycle("started", &plan.victims);
         self.evacuate_all(&plan.victims).await;
         if self.context.is_stopping() {
             return None; // Nothing may be appended while the log is closing.
         }
+
         // A request after this point needs the next checkpoint.
         self.storage.clear_checkpoint_request();
         self.checkpointer.checkpoint(plan).await;
+
         // Large values leave unused segment ends, which look reclaimable but are not. Measure the
         // gain.
         let has_shrunk = self.storage.engine().granted_space() < granted_before;
@@ -176,6 +183,7 @@ impl Compactor {
         if is_for_snapshot && !has_gained(0) {
             self.snapshot_receiver.note_failed_cycle();
         }
+
         self.log_cycle("finished", &[]);
         self.last_cycle.set((written(), before.max(self.effective_headroom())));
         // Clients may have used the freed space. Subtract an estimate of the checkpoint's own

@@ -165,9 +165,11 @@ impl Scrubber {
             status.is_running = true;
             (status.bytes_read, status.bytes) = (0, bytes);
         });
+
         let existing: BTreeSet<u32> =
             self.storage.engine().segments().map(|(segment, _)| segment).collect();
         self.harmless.borrow_mut().retain(|segment, _| existing.contains(segment));
+
         let mut bytes_read = 0;
         let started_us = runtime::clock::monotonic_us();
         loop {
@@ -184,6 +186,7 @@ impl Scrubber {
             }
             self.repair_segment(&check).await;
             self.storage.checkpoint_relocations().await;
+
             let due_us =
                 if is_fast { 0 } else { started_us + self.paced_duration_us(bytes_read, bytes) };
             let pause_us = due_us.saturating_sub(runtime::clock::monotonic_us());
@@ -191,6 +194,7 @@ impl Scrubber {
                 return; // A requested pass restarts from the beginning at the fast rate.
             }
         }
+
         if pass.is_tail_missing(&self.storage.engine()) {
             self.skip_in_replay();
         }
@@ -274,9 +278,11 @@ impl Scrubber {
             self.storage.damage().set_unrepaired(segment, 0);
             return;
         }
+
         let stores = self.storage.stores();
         let replace = |id| stores.get_mut(id).replace_pages(segment, |page| check.has(page));
         let pages: usize = stores.ids().map(replace).sum();
+
         let mut intact = 0;
         let mut repaired = 0;
         let mut unrepaired = 0;
@@ -290,6 +296,7 @@ impl Scrubber {
             (intact, repaired, unrepaired) =
                 (intact + counts.0, repaired + counts.1, unrepaired + counts.2);
         }
+
         if 0 < repaired + unrepaired {
             tracing::warn!(segment, repaired, unrepaired, "found damaged values in a segment");
         }
@@ -301,6 +308,7 @@ impl Scrubber {
         if pages != 0 {
             self.storage.note_relocation();
         }
+
         let is_harmless = pages == 0 && intact + repaired + unrepaired == 0;
         if is_harmless {
             self.harmless.borrow_mut().insert(segment, check.damaged());

@@ -88,6 +88,7 @@ impl MultiMaster {
         if !self.is_reachable(peer) {
             return Err(self.not_reachable(peer));
         }
+
         let exchange = Rc::new(Exchange {
             node: Rc::clone(self),
             layout: layout.clone(),
@@ -97,6 +98,7 @@ impl MultiMaster {
             merges: Semaphore::new(WINDOW),
             refusals: Default::default(),
         });
+
         let [own, theirs] = exchange.ask_both(hashes(&layout.slots, FANOUT)).await?;
         for inner in differing(&layout.slots, FANOUT, &own, &theirs)? {
             let [own, theirs] = exchange.ask_both(hashes(&inner, 1)).await?;
@@ -108,6 +110,7 @@ impl MultiMaster {
                 join_all(merges).await.into_iter().collect::<Result<()>>()?;
             }
         }
+
         let [own_refusal, peer_refusal] = exchange.refusals.each_ref().map(Cell::take);
         let floor = decode_vector(&theirs.versions)?;
         if own.versions != theirs.versions {
@@ -124,6 +127,7 @@ impl MultiMaster {
                 exchange.ask(OWN, advance(&own, &theirs)).await?;
             }
         }
+
         if let Some(refusal) = own_refusal.or(peer_refusal) {
             return Err(refusal);
         }

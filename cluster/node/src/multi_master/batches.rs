@@ -150,10 +150,12 @@ impl MultiMaster {
         if members.is_empty() {
             return Ok(());
         }
+
         let call = Call { deadline: self.deadline(), ..call };
         let own = self.context.replica();
         let writes = batch_of(members.iter().map(|it| (it, Operation::Write(it.write.clone()))));
         let result = self.call(own, &layout, writes, call.deadline).await;
+
         let mut stored = Vec::with_capacity(members.len());
         for (index, member) in members.into_iter().enumerate() {
             let error = match &result {
@@ -173,6 +175,7 @@ impl MultiMaster {
                     member.sender.send(Err(unknown(&layout.describe_shortage(call.level, 0))));
             }
         }
+
         if !stored.is_empty() {
             self.replicate_batch(call, &layout, stored).await;
         }

@@ -251,17 +251,20 @@ impl MultiMaster {
         command.keys().try_for_each(|key| check(key, 0))?;
         let is_blind = command.has(OVERWRITES);
         let is_replaced = command.has(OVERWRITES | DELETES);
+
         let mut by_key = BTreeMap::new();
         if !(is_blind && call.level == Consistency::One) {
             let keeps_values = command.returns_values() || command.keys().count() == 1;
             by_key = self.read_all(call, command, is_replaced, keeps_values).await?;
         }
+
         let changes_only_ttl = command.has(CHANGES_TTL);
         if by_key.values().any(|versions| !versions.is_plain())
             && Plan::of(command).is_some_and(|plan| changes_only_ttl || plan.scope == Scope::All)
         {
             return Box::pin(self.run_on_replica(call, command.into_owned())).await;
         }
+
         let now_ms = self.now_ms();
         let mut view = Versions::new(by_key, self.ttls(call.keyspace), now_ms);
         let Ok(Done { reply, writes, .. }) = command.evaluate(&view, now_ms) else {
@@ -270,6 +273,7 @@ impl MultiMaster {
         if !command.is_write() {
             view.by_key.values().for_each(|it| self.count_read(call.keyspace, it, now_ms));
         }
+
         let mut changes: BTreeMap<&[u8], (Option<Bytes>, u64)> = BTreeMap::new();
         for &Update { ref key, ref value, expires_at_ms, .. } in &writes {
             match value {
@@ -286,6 +290,7 @@ impl MultiMaster {
                 None => changes.insert(key, (None, 0)),
             };
         }
+
         // `DEL` also covers values that a later delete hides, and `SET` with a past expiry time
         // replaces a value that it has not read.
         for key in command.keys().filter(|_| is_replaced && !reply.is_error()) {
@@ -293,6 +298,7 @@ impl MultiMaster {
                 changes.entry(key).or_insert((None, 0));
             }
         }
+
         let write = |(key, (value, expires_at_ms)): (&[u8], _)| {
             let read = view.by_key.remove(key).unwrap_or_default();
             let mut new = Replacement::of(Bytes::copy_from_slice(key), &read, value, expires_at_ms);

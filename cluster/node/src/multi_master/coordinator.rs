@@ -127,6 +127,7 @@ impl MultiMaster {
         let call = Call { deadline: self.deadline(), ..call };
         let slot = slots::slot(&key);
         let (layout, answers) = self.query(call, slot, Operation::Read(key.clone()).into()).await?;
+
         let mut merged = VersionSet::default();
         let mut digests = SmallVec::<[_; 3]>::new();
         for equal in answers.chunk_by(|one, next| one.1.versions == next.1.versions) {
@@ -140,9 +141,11 @@ impl MultiMaster {
             }
         }
         drop(answers);
+
         if 1 < merged.plain_siblings().count() {
             self.count(|counters| counters.sibling_reads += 1);
         }
+
         let wanted = digest(&key, &merged);
         let count = digests.len();
         let current: Nodes =
@@ -152,6 +155,7 @@ impl MultiMaster {
             let evaluated = Box::pin(self.evaluate(call, key, &[])).await?;
             return Ok(Received::decode(&evaluated.versions)?.versions().clone());
         }
+
         let answer = (has_listener()
             && (!is_replaced || merged.siblings().iter().all(|it| it.is_delete())))
         .then(|| (layout.clone(), key.clone(), encode_set(&merged)));
@@ -164,6 +168,7 @@ impl MultiMaster {
                 self.replicate(call, layout, Operation::Merge(merge).into(), current).await;
             written.map_err(|shortage| ErrorKind::NoReplicas.error(shortage))?;
         }
+
         self.observe_answer(call, answer);
         Ok(merged)
     }
@@ -334,11 +339,13 @@ impl MultiMaster {
                 Box::pin(async move { this.call_or_hint(call, node, &shared.0, &shared.1).await }),
             )
         };
+
         let mut calls: SmallVec<[_; 3]> =
             layout.members().into_iter().filter(|node| !done.contains(node)).map(start).collect();
         let is_merge = operation.is_merge();
         let mut answers = Vec::new();
         let mut refusal = None;
+
         poll_fn(|context| {
             calls.retain_mut(|(node, result)| {
                 match result.as_mut().poll(context) {
@@ -359,6 +366,7 @@ impl MultiMaster {
             if is_over { Poll::Ready(()) } else { Poll::Pending }
         })
         .await;
+
         if is_merge {
             calls.into_iter().for_each(|(_, rest)| drop(runtime::spawn(rest)));
         }

@@ -81,6 +81,7 @@ impl Pages {
             key: page_key(slot, page.id()).into(),
             value: Some(page.encode().into()),
         };
+
         let mut entries: Vec<Vec<KeyChange>> = Vec::new();
         let size_max = batch_limit(ENTRY_SIZE_MAX, "version-pages");
         let mut size = 0;
@@ -95,14 +96,17 @@ impl Pages {
                 }
             }
         }
+
         let mut last = entries.pop().expect("the root has an entry");
         last.extend(deletes(slot, unused));
+
         let earlier = entries.iter().map(|entry| store.change(entry, class));
         let earlier = futures_util::future::join_all(earlier).await;
         let result = match earlier.into_iter().find_map(Result::err) {
             Some(error) => Err(error),
             None => store.change(&last, class).await,
         };
+
         if result.is_ok() {
             self.set_count(slot, (self.count_in(slot) + pages.len()).saturating_sub(old_ids.len()));
         } else if !entries.is_empty() && store.is_open() {

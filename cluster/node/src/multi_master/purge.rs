@@ -123,11 +123,13 @@ impl Purger {
         let Some(stable) = floors.reduce(|stable, floor| stable.meet(&floor)) else {
             return Ok(());
         };
+
         let due_ms = match PlantedBug::RenewedKeyPurged.is_planted() {
             true => pass.began_ms,
             false => pass.began_ms.saturating_sub(PURGE_DELAY_MS),
         };
         shard.settled_ms.set(due_ms);
+
         let mut purged = Vec::new();
         let mut awaited = VersionVector::default();
         {
@@ -141,6 +143,7 @@ impl Purger {
                 }
             }
         }
+
         let round = Rc::new(Round {
             node: Rc::clone(&self.node),
             replica: Rc::clone(&self.replica),
@@ -154,12 +157,14 @@ impl Purger {
             stable: stable.clone(),
             due_ms,
         });
+
         let purged = into_rounds(purged, |((_, key), _)| key);
         for window in purged.iter().flat_map(|some| some.chunks(WINDOW)) {
             let purges =
                 window.iter().cloned().map(|(entry, it)| Rc::clone(&round).purge(entry, it));
             join_all(purges).await.into_iter().collect::<Result<()>>()?;
         }
+
         awaited.join(&round.purge_all_unlisted().await?);
         if !self.short_of_space.borrow().contains(&layout.shard.shard) {
             awaited.join(&self.purge_resets(layout, stable).await?);
@@ -245,6 +250,7 @@ impl Purger {
             .borrow_mut()
             .remove(&number)
             .filter(|it| it.generation == layout.generation);
+
         let next = match retiring {
             _ if pass.error.is_some() => return Ok(()),
             None => {
@@ -273,6 +279,7 @@ impl Purger {
                 Retiring { is_quiet, ..retiring }
             }
         };
+
         self.retiring.borrow_mut().insert(number, next);
         Ok(())
     }

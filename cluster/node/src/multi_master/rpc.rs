@@ -204,6 +204,7 @@ impl MultiMaster {
         let request = Request { map_epoch: self.peers.map_epoch(), ..request };
         let waiting = &self.calls.waiting;
         let timeouts = self.context.timeouts();
+
         let response = if self.context.is_self(node) {
             // In its own task, so that a timeout does not interrupt a write.
             let this = Rc::clone(self);
@@ -231,6 +232,7 @@ impl MultiMaster {
                 .await
                 .and_then(|reply| reply.ok())
         };
+
         match response {
             Some(response) if response.error.is_empty() => Ok(response),
             Some(response) => Err(RequestError::decode(response.error)),

@@ -84,6 +84,7 @@ impl MultiMaster {
     ) -> Result<Reply> {
         check(key, 0)?;
         let commands = || statements.iter().filter_map(Statement::command);
+
         let read = match commands().all(|command| command.has(MULTI_MASTER)) {
             true => Some(Rc::clone(self).read(call, key.clone(), false).await?),
             false => None,
@@ -92,10 +93,12 @@ impl MultiMaster {
             let commands = commands().map(Invocation::into_owned).collect();
             return self.run_all_on_replica(call, key.clone(), commands).await.map(Reply::Array);
         };
+
         let ttls = self.ttls(call.keyspace);
         let now_ms = self.now_ms();
         let stored = Versions::new([(key.clone(), versions.clone())].into(), ttls, now_ms);
         let mut progress = Progress { stored, written: None };
+
         let mut replies = Vec::new();
         let mut size = 0;
         let mut hits = Vec::new();
@@ -110,11 +113,13 @@ impl MultiMaster {
             }
             replies.push(reply);
         }
+
         let is_needed = |written: &Written| written.value.is_some() || !is_deleted(&versions);
         if let Some(Written { value, expires_at_ms }) = progress.written.filter(is_needed) {
             let write = Replacement::of(key.clone(), &versions, value, expires_at_ms);
             Rc::clone(self).write_version(call, write).await?;
         }
+
         if let Some(replica) = self.replica(call.keyspace) {
             hits.into_iter().for_each(|is_hit| replica.count_read(is_hit));
         }

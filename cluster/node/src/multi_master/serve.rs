@@ -48,10 +48,12 @@ impl MultiMaster {
         let Some((layout, replica)) = layout.zip(replica.filter(|it| it.is_loaded.get())) else {
             return Err(ErrorKind::TryAgain.error("a replica of the shard is not ready"));
         };
+
         let layout = layout.unfenced_if(request.is_unfenced);
         let shard = &replica.shards[usize::from(id.shard)];
         let actor = shard.stored().actor;
         let was_incomplete = shard.stored().is_incomplete;
+
         let response = match (request.operation, typed) {
             (Some(operation), _) => self.serve_basic(&replica, shard, &layout, operation).await,
             (None, Some(typed)) => {
@@ -59,6 +61,7 @@ impl MultiMaster {
             }
             (None, None) => Err(malformed()),
         };
+
         // The caller repeats a request that the local store was not ready for.
         let response = response.map_err(|error| match error.kind() {
             kind if kind.is_transient() && kind.outcome() == Outcome::NotApplied => {
@@ -136,6 +139,7 @@ impl MultiMaster {
         let Write { key, value, expires_at_ms, context, replaces_all, after } = write;
         let Replaced { context: mut replaced, increments, is_restore } =
             Replaced::decode(context).ok_or_else(malformed)?;
+
         let mut locked = replica.lock(&key).await?;
         let ticket = shard.begin_write(layout)?;
         let mut versions = locked.versions.clone();
@@ -143,6 +147,7 @@ impl MultiMaster {
         if replaces_all || is_deleted(&versions) || replica.conflicts == Conflicts::Lww {
             replaced.join(versions.context());
         }
+
         let dot = ticket.next_dot(&replica.store).await?;
         let latest = versions.latest().map(|sibling| sibling.timestamp).unwrap_or_default();
         let now_ms = self.now_ms();
@@ -150,18 +155,21 @@ impl MultiMaster {
         if now_ms < latest.ms() && PlantedBug::AheadClockWins.is_planted() {
             return Ok(encode_set(&versions));
         }
+
         let timestamp = self.clock.borrow_mut().tick(now_ms, after);
         versions.reset_seen(&increments, dot);
         versions.write(&replaced, Sibling { dot, timestamp, value, expires_at_ms });
         if PlantedBug::ResetPurgedEarly.is_planted() {
             versions.purge_resets(&versions.context().clone());
         }
+
         // The other replicas judge by their own clocks whether the value has expired.
         let encoded = encode_set(&versions);
         versions.discard_expired(now_ms);
         if !is_restore {
             check_written(&locked.versions, &versions, dot.actor)?;
         }
+
         replica.emit(&key, VersionEvent::Written { dot, replaced: &replaced });
         locked.store(versions, WriteClass::Put).await?;
         if has_listener() {

@@ -57,6 +57,7 @@ impl MultiMaster {
             }
             VersionedCommand::Delete { key, context } => (key, None, context, None),
         };
+
         let entry = order.enter(Kind::Write, Slots::One(slots::slot(&key)));
         self.start(keyspace, order, entry, async move |call| {
             check(&key, value.as_ref().map_or(0, Bytes::len))?;
@@ -64,6 +65,7 @@ impl MultiMaster {
                 ErrorKind::Rejected
                     .error("invalid context: use one that VGET returned for this key, or `-`")
             })?;
+
             let ttls = this.ttls(keyspace);
             let expires_at_ms = match (expiry, ttls.default_ms) {
                 (Some(VersionedExpiry::AtMs(ms)), _) => ms.max(1),
@@ -74,6 +76,7 @@ impl MultiMaster {
                 }
             };
             let expires_at_ms = if value.is_some() { expires_at_ms } else { 0 };
+
             let context = Replaced { is_restore, ..replaced }.encode().into();
             let key = key.clone();
             let value = value.clone();

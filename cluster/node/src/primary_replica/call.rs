@@ -232,6 +232,7 @@ impl ShardCall for PrimaryCall {
     async fn try_local(&mut self, deadline: &Deadline) -> Option<Next> {
         let ShardCalls { host, executor, .. } = &*self.calls;
         let ShardWork { shard, ref work, .. } = self.request;
+
         if host.context.is_closing() {
             return Some(Next::Reply(unanswered(self.doubt.is_some())));
         }
@@ -240,6 +241,7 @@ impl ShardCall for PrimaryCall {
             let reply = if is_in_doubt { keyspace_dropped(true) } else { dropped() };
             return Some(Next::Reply(reply));
         };
+
         let map_epoch = host.map_epoch.get();
         let origin = self.local_origin();
         let result = match keys_of_unlisted_writes(&keyspace, shard, work).first() {
@@ -247,6 +249,7 @@ impl ShardCall for PrimaryCall {
             None => executor.execute_work(&keyspace, shard, work, origin.as_ref(), now()),
         };
         drop(keyspace);
+
         match result {
             Ok(executed) if self.must_flush_again(&executed.reply) => {
                 self.doubt = None;

@@ -90,6 +90,7 @@ impl PrimaryReplica {
     async fn run_ticks(self: Rc<Self>) {
         let host = &*self.host;
         let mut busy_us = 0;
+
         while !host.context.is_closing() {
             if let Some(duration) = host.peers.watchdog().busy_since(&mut busy_us) {
                 self.excuse(host.context.replica(), duration);
@@ -100,6 +101,7 @@ impl PrimaryReplica {
             host.value_sizes.update(host, now);
             host.send_touches();
             host.step_at(now, Input::Tick);
+
             self.coordinator.renew_attempts();
             for keyspace in host.keyspaces.borrow().values() {
                 self.executor.participant.expire_participations(keyspace);
@@ -107,6 +109,7 @@ impl PrimaryReplica {
                 host.end_waiting(keyspace, |waiting| waiting.until_us <= now.0);
                 host.expire_receipts(keyspace, now);
             }
+
             host.wake_for_transfers();
             if has_listener() {
                 host.core.borrow().primary_shards().for_each(|id| host.observe_serving(id, now));
@@ -115,6 +118,7 @@ impl PrimaryReplica {
             host.replies.fail_overdue();
             runtime::next_tick(host.tick_interval()).await;
         }
+
         // The node is closing, so these end all requests.
         self.remote.abandon_lost(now());
         host.keyspaces.borrow().values().for_each(|keyspace| host.end_waiting(keyspace, |_| true));

@@ -62,12 +62,14 @@ impl FlushAll {
         if self.host.placement.map().catalog().version() < VERSION_KEYSPACES {
             return Reply::OK;
         }
+
         let Some(count) = self.count_flush().await else {
             return ErrorKind::Incomplete.reply(
                 "FLUSHALL has not cleared the in-memory keyspaces, because the placement map could \
                  not be changed: try again",
             );
         };
+
         let keyspaces: Vec<_> = self.host.keyspaces.borrow().values().cloned().collect();
         for keyspace in keyspaces {
             let reply = self.dispatcher.flush(&keyspace, &Caller::new(order)).await;
@@ -76,6 +78,7 @@ impl FlushAll {
                 return reply;
             }
         }
+
         let deadline = self.host.context.timeouts().start();
         loop {
             let behind = self.host.core.borrow().behind_flush(count, now());

@@ -395,6 +395,7 @@ impl Host {
                     !self.hands_over_prepared_keys(&command),
                     "a shard with prepared keys is not handed over"
                 );
+
                 let earlier = self.proposal.replace(Some(command));
                 assert!(earlier.is_none(), "a node has one proposal in flight");
                 self.wakeup.wake();

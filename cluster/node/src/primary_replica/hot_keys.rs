@@ -95,6 +95,7 @@ impl Host {
         if report.is_none() || self.has_backlog(id, WINDOW_BYTES) {
             return;
         }
+
         if let (Some(Report::Resend), Value::Memory(value)) = (report, found.value) {
             let value_type = store.value_type(slot, key);
             // A replica that lacks the table asks for a copy.
@@ -116,6 +117,7 @@ impl Host {
             self.replicate(id, &Entry::Touch { key });
             self.wakeup.wake();
         }
+
         self.replicate(id, &Entry::Touch { key });
         if self.outbox.borrow().is_full() {
             self.send_touches();

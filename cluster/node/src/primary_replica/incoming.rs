@@ -41,6 +41,7 @@ impl Incoming {
         let is_partial = self.copies.contains_key(&id);
         let has =
             |store: &Store, version: u64| store.table(id).map(ChunkTable::version) == Some(version);
+
         match change {
             TableChange::BeginCopy { version } if has(store, version) && !is_partial => (),
             TableChange::BeginCopy { .. } | TableChange::Open { version: 0 } => {

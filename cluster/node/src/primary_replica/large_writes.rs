@@ -108,6 +108,7 @@ impl Host {
     pub(super) fn continue_large_writes(&self) -> bool {
         let mut inputs = Vec::new();
         let core = self.core.borrow();
+
         self.large_writes.borrow_mut().0.retain(|id, LargeWrite { parts, sent }| {
             let mut outbox = self.outbox.borrow_mut();
             sent.retain(|to, _| core.followers(*id).any(|node| node == *to));
@@ -133,6 +134,7 @@ impl Host {
             inputs.extend(sent.is_empty().then_some(Input::LargeWriteEnded(*id)));
             !sent.is_empty()
         });
+
         drop(core);
         let has_progress = !inputs.is_empty();
         inputs.into_iter().for_each(|input| _ = self.step(input));

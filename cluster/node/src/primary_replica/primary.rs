@@ -159,6 +159,7 @@ impl Executor {
             Work::ReadWithAge(command) => {
                 let mut executed =
                     self.execute_command(keyspace, id, &command.borrowed(), None, now)?;
+
                 let times =
                     command.borrowed().keys().map(|key| keyspace.locks().last_commit_us(key));
                 let age = Reply::Integer(now.0.saturating_sub(times.max().unwrap_or(0)) as i64);
@@ -188,6 +189,7 @@ impl Executor {
         let serving = self.host.serving(id, is_write, now).ok_or(Unavailable)?;
         assert!(serving.epoch == keyspace.epoch_of(id.shard), "only the current epoch is served");
         check_unlocked(keyspace, command.keys())?;
+
         if let Some((key, value)) = command.as_plain_set()
             && serving.has_followers
         {
@@ -199,6 +201,7 @@ impl Executor {
                 return Ok(self.host.finish_write(keyspace, id, Reply::OK, now));
             }
         }
+
         let version_before = cache.last_version();
         let reply = match command.over_all_keys() {
             Some(AllKeys::FlushDb | AllKeys::FlushAll) => {
@@ -225,12 +228,14 @@ impl Executor {
                 })
                 .ok_or(MustWait)?,
         };
+
         if !serving.has_followers {
             Host::keep_receipt(keyspace, id, origin.filter(|_| is_write), &reply, |_| ());
             return Ok(Executed::at_once(reply));
         } else if !is_write {
             return Ok(self.finish_read(keyspace, &serving, command, reply));
         }
+
         self.host.add_receipt(keyspace, id, origin, &reply);
         if command.keys().nth(1).is_none() {
             self.host.replicate_keys(keyspace, id, command.keys(), version_before);
@@ -271,6 +276,7 @@ impl Executor {
         let now = now();
         let cache = keyspace.cache();
         let is_write = !transaction.only_reads();
+
         let serving = self
             .host
             .serving(id, is_write, now)
@@ -281,12 +287,14 @@ impl Executor {
         if has_all_keys && !keyspace.locks().is_empty() && transaction.covers_all_keys() {
             return Err(Unavailable);
         }
+
         // As part of the write, so that a replica applies both or neither.
         let replicate_flush = || {
             if serving.has_followers && !PlantedBug::FlushNotReplicated.is_planted() {
                 self.host.write_entries.borrow_mut().add(id, &Entry::Clear { shard: id.shard });
             }
         };
+
         let version_before = cache.last_version();
         let is_in_shard = |key: &[u8]| keyspace.shard_of(slots::slot(key)) == id;
         let has_key = &|key: &[u8]| is_in_shard(key) && !keyspace.locks().blocks(key);
@@ -296,6 +304,7 @@ impl Executor {
             token_mask: salt_token(0, serving.epoch),
             on_flush: has_all_keys.then_some(&replicate_flush as &dyn Fn()),
         };
+
         let (reply, effects) = self
             .host
             .context
@@ -308,6 +317,7 @@ impl Executor {
                 )
             })
             .ok_or(MustWait)?;
+
         if let Some(key) = effects.foreign_key.as_ref().filter(|key| is_in_shard(key)) {
             return Err(NotExecuted::Locked(KeyId::of(key)));
         } else if effects.foreign_key.is_some()
@@ -318,6 +328,7 @@ impl Executor {
             Host::keep_receipt(keyspace, id, origin.filter(|_| is_write), &reply, |_| ());
             return Ok(Executed::at_once(reply));
         }
+
         for (key, _) in effects.keys.iter().filter(|(_, it)| !it.is_target) {
             self.host.report_read(keyspace, &serving, slots::slot(key), key);
         }

@@ -116,9 +116,11 @@ impl Host {
         if store.is_empty() {
             return None;
         }
+
         let (first_slot, mut first_rank) = next.unwrap_or((slots.start, Rank::default()));
         let mut is_step_over = false;
         let mut table_count = 0;
+
         for slot in first_slot..slots.end {
             let first_rank = std::mem::take(&mut first_rank);
             if store.len_in(slot) == 0 {
@@ -130,6 +132,7 @@ impl Host {
                     Probe::RefillPaused.reach();
                     return Some((slot, rank));
                 }
+
                 let Value::Memory(value) = found.value else { continue };
                 if let Some(table) = ChunkTable::id_in(value, store.value_type(slot, key)) {
                     self.table_copies.borrow_mut().add(to, id, table);

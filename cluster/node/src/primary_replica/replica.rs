@@ -61,6 +61,7 @@ fn apply(host: &Host, keyspace: &Keyspace, from: Process, map_epoch: u64, entry:
         let is_late = follows && map_epoch < keyspace.epoch_of(id.shard);
         follows && (!is_late || PlantedBug::LateBatchApplied.is_planted())
     };
+
     let slot_of = |key| Some(slots::slot(key)).filter(|it| follows(keyspace.shard_of(*it)));
     match entry {
         Entry::Put { key, value, expires_at_ms }

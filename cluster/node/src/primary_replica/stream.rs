@@ -103,12 +103,14 @@ impl Host {
         let store = keyspace.cache().store();
         let round = self.core.borrow().round();
         let write_count = keyspace.cache().last_version() - version_before;
+
         // The store keeps 32 bits of a version. Taking an old key for a new one does no harm.
         let is_new = |version: u64| {
             u64::from((version as u32).wrapping_sub(version_before as u32).wrapping_sub(1))
                 < write_count
         };
         let is_live = |at_ms: u64| !self.context.has_expired(at_ms);
+
         for key in keys {
             let slot = slots::slot(key);
             let entry =
@@ -127,10 +129,12 @@ impl Host {
                     },
                     None => Entry::Delete { key },
                 };
+
             self.write_entries.borrow_mut().add(id, &entry);
             self.replies.uncommitted_mut().record_write(slot, round);
             self.observe_change(id, Subject::Key(key.into()));
         }
+
         self.send_write(id);
     }
 

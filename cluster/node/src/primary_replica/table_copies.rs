@@ -101,6 +101,7 @@ impl Host {
         let mut copies = self.table_copies.borrow_mut();
         copies.abandon(|to, shard| !self.core.borrow().followers(shard).any(|node| node == to));
         let repairs_end = copies.repairs_end;
+
         // A repair counts as a write, so that it cannot arrive after a value of the next primary.
         let input_for =
             |&(to, shard): &(ReplicaId, ShardId)| match self.refills.borrow().get(&(to, shard)) {
@@ -120,12 +121,14 @@ impl Host {
                     .accepts_writes
                     .then_some(Input::Wrote(shard)),
             };
+
         let next =
             copies.queues.iter_mut().find_map(|(it, queue)| Some((input_for(it)?, *it, queue)));
         let Some((input, (to, shard), queue)) = next else { return false };
         let Some(keyspace) = self.keyspaces.borrow().get(&shard.keyspace).cloned() else {
             return false;
         };
+
         assert!(!queue.is_empty(), "a queue is removed with its last copy");
         let backlog = self.outbox.borrow().backlog(to);
         while queue.front_mut().is_some_and(|copy| self.copy_chunks(&keyspace, to, shard, copy)) {
@@ -134,10 +137,12 @@ impl Host {
         if queue.is_empty() {
             copies.queues.remove(&(to, shard));
         }
+
         if let Input::Wrote(_) = input {
             let bytes = (self.outbox.borrow().backlog(to) - backlog) as u64;
             copies.repairs_end = repairs_end.max(now()).plus(Micros(bytes / REPAIR_BYTES_PER_US));
         }
+
         drop(copies);
         self.step(input);
         true

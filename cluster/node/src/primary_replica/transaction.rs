@@ -43,11 +43,13 @@ impl Dispatcher {
             &transaction,
             string_size_max(self.host.context.supports(Feature::ChunkTables)),
         )?;
+
         let first = *slots.first().ok_or(Reply::Array(Vec::new()))?;
         let refuse = |hint| Err(ErrorKind::CrossSlot.reply(format_args!("{CROSS_SLOT}{hint}")));
         if 1 < slots.len() && !self.host.is_upgraded() {
             return refuse(": run `evenkeel cluster upgrade` to allow that");
         }
+
         transaction.commands().for_each(|command| expect_values(&keyspace, &command));
         let shard = keyspace.shard_of(first);
         if slots.iter().all(|slot| keyspace.shard_of(*slot) == shard) {
@@ -60,6 +62,7 @@ impl Dispatcher {
         } else if !transaction.watches.is_empty() && !self.coordinates() {
             return refuse(": run `evenkeel cluster upgrade` to allow that with WATCH");
         }
+
         let this = Rc::clone(self);
         let entry = order.enter(Kind::Write, Slots::from_iter(slots));
         let caller = Caller::new(order).queued();

@@ -107,6 +107,7 @@ impl Executor {
                 return Ok(());
             }
         }
+
         let refusal = if let Work::Step(step) = &request.work {
             let shared = Rc::new(Cell::new(Some(request.recipient)));
             match self.participant.execute_step(keyspace, step, &shared) {
@@ -129,6 +130,7 @@ impl Executor {
                 Err(refusal) => refusal,
             }
         };
+
         assert!(
             keyspace.cache().last_version() == version_before,
             "a request that is refused or queued has written nothing"
@@ -136,6 +138,7 @@ impl Executor {
         let NotExecuted::Locked(key) = refusal else {
             return Err(Refused { reason: refusal, recipient: request.recipient });
         };
+
         Probe::LockedKeyAwaited.reach();
         if request.keys.is_empty() {
             request.work.for_each_key(|key| request.keys.push(KeyId::of(key)));

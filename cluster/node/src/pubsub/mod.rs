@@ -337,6 +337,7 @@ impl Broker {
         let mut streams = self.streams.borrow_mut();
         let Some(stream) = streams.get_mut(&from) else { return };
         let Some(received) = stream.receive(frame, self.run_id(), now().0) else { return };
+
         let mut reply = if received.needs_table { ping() } else { Frame::default() };
         if received.needs_table {
             self.add_table_part(stream, &mut reply, true);
@@ -347,16 +348,19 @@ impl Broker {
             reply = ping();
             self.add_table_part(stream, &mut reply, false);
         }
+
         reply.ack = received.ack;
         if reply.ack.is_some() || reply.ping_us.is_some() {
             self.send(from, stream, &mut reply);
         }
+
         self.wants_changes.update(|others| others || stream.table().wants_changes());
         self.has_blocked_clients.update(|others| others || stream.table().has_blocked_clients());
         drop(streams);
         if !frame.subscriptions.is_empty() {
             self.update_monitoring();
         }
+
         if received.follows_gap {
             self.invalidate_all();
         }

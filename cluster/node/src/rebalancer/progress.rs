@@ -45,6 +45,7 @@ fn explain(
 ) -> (RebalancerState, String) {
     let (awaited, lost): (Vec<_>, Vec<_>) =
         step.down.iter().partition(|it| timers.remaining_us(**it) != 0);
+
     if step.has_too_many_down {
         let down = names(map, &step.down);
         (

@@ -206,6 +206,7 @@ impl Export {
             .keyspaces()
             .into_iter()
             .find(|it| it.id == keyspace && it.mode == Mode::MultiMaster);
+
         let mut report = self.placement_of(number);
         if let Some((map, entry)) = self.map.as_ref().zip(entry.as_ref()) {
             report = multi_master::placement_of(map, entry, ReplicaId(self.report.identity.node));
@@ -214,10 +215,12 @@ impl Export {
         if !self.stores.contains_key(&self.store_of(number)) {
             return Ok(report);
         }
+
         let mut group = self.groups.remove(&number).expect("each shard is exported once");
         self.load(number, &mut group, &mut report).await;
         let (shards, store) = self.stores.get_mut(&self.store_of(number)).expect("checked above");
         let slots = shards.slots_of(number);
+
         let indexed = slots.clone().flat_map(|slot| store.all_from(slot, Rank::default()));
         let indexed = indexed.map(|(_, key)| key.expect("an export spills no keys"));
         let to_pointer = |indexed: UnspilledKey<'_>| KeyPointer {
@@ -232,6 +235,7 @@ impl Export {
                 (true, report.log_index.max(writes.log_index()));
             keys = writes.merge(keys);
         }
+
         store.clear_slots(slots);
         let parts = self.decisions.apply(
             (number, shard),
@@ -240,6 +244,7 @@ impl Export {
             &mut report,
         );
         parts.into_iter().try_for_each(|part| write(&part.finish()))?;
+
         if let Some(entry) = self.map.as_ref().and_then(|map| map.catalog().get(keyspace)) {
             let held = group.machine.bounds.map(|it| it.held);
             self.ranges.entry(keyspace).or_default().add(
@@ -250,12 +255,14 @@ impl Export {
                 &mut report,
             );
         }
+
         keys.retain(|key| !is_expired(key.expires_at_ms, report.time_ms));
         keys.sort_unstable_by_key(|key| key.pointer);
         if let Some(entry) = &entry {
             report.uncommitted_count = 0; // This node is the only voter of its private group.
             keys.retain(|key| multi_master::shard_of(entry, &key.key).is_none_or(&is_wanted));
         }
+
         self.copy_values(shard, entry.as_ref(), &keys, &mut report, &mut write).await?;
         report.missing_shards.retain(|shard| is_wanted(*shard));
         Ok(report)
@@ -316,6 +323,7 @@ impl Export {
     ) -> Result<(), E> {
         let mut parts: Vec<PartBuilder> = Vec::new();
         let multi_master = multi_master.map(|entry| StoredCopy::new(entry, keys));
+
         for in_record in keys.chunk_by(|left, right| left.pointer.0 == right.pointer.0) {
             let payload = self.log.read(in_record[0].pointer.0).await;
             let batch = payload.as_ref().and_then(|payload| Batch::decode(payload).ok());
@@ -339,11 +347,13 @@ impl Export {
                     }
                     _ => report.add_unreadable(wanted),
                 }
+
                 while 1 < parts.len() {
                     write(&parts.remove(0).finish())?;
                 }
             }
         }
+
         parts.into_iter().try_for_each(|part| write(&part.finish()))
     }
 }

@@ -94,6 +94,7 @@ impl Loader {
     async fn load_shards(&self, drives_engine: bool) {
         let count = self.storage.loading().count();
         let started_us = runtime::clock::monotonic_us();
+
         while let Some(number) = self.storage.loading().next() {
             if !self.pending_shards.pages_to_read(number).is_empty() {
                 match drives_engine {
@@ -111,6 +112,7 @@ impl Loader {
                 }
                 continue;
             }
+
             let loaded = self.pending_shards.step(
                 number,
                 &mut self.storage.store_of_mut(number),
@@ -131,10 +133,12 @@ impl Loader {
                     runtime::yield_now().await;
                 }
             }
+
             if self.context.is_closing() {
                 return;
             }
         }
+
         let Some(needed_segments) = self.pending_shards.needed_segments.take() else { return };
         self.storage.engine_mut().release_unneeded(|segment| {
             needed_segments.contains(&segment) || self.storage.holds_live_bytes(segment)

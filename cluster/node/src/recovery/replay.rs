@@ -94,6 +94,7 @@ impl<'a> Recovery<'a> {
         // record for the group.
         let groups = (0..=shard_count).map(|number| (number, RecoveredGroup::default()));
         let page_budget = PAGE_BUDGET_BYTES_MIN.max(store.memory_bytes_max() / PAGE_BUDGET_DIVISOR);
+
         Recovery {
             groups: groups.collect(),
             page_budget: if buggify_at(BuggifyPoint::SpillAll, "recovered-pages") {
@@ -249,6 +250,7 @@ impl<'a> Recovery<'a> {
     /// Replays a `MetaRecord`. Returns `None` if it is invalid.
     fn replay_meta_record(&mut self, stream: u32, payload: &[u8]) -> Option<()> {
         let group = self.groups.entry(stream).or_default();
+
         match MetaRecord::decode(payload)? {
             MetaRecord::Promised(ballot) => group.promised = group.promised.max(ballot),
             MetaRecord::Checkpoint { index, count, bytes } => {
@@ -282,6 +284,7 @@ impl<'a> Recovery<'a> {
             MetaRecord::Snapshot { id, configuration, machine, map, promised } => {
                 group.sort_entries();
                 group.truncate_on_conflict(machine.applied, raft::stamp(machine.term));
+
                 let mut items = std::mem::take(&mut group.items);
                 (group.checkpoint_pages, group.pages) = Default::default(); // The snapshot replaces them.
                 self.pages_to_fetch.remove(&stream);
@@ -295,6 +298,7 @@ impl<'a> Recovery<'a> {
                     // This replica discarded its data. See `cluster/replica_gc.rs`.
                     (group.entries, group.commit) = (BTreeMap::new(), LogIndex(0));
                 }
+
                 group.promised = group.promised.max(promised);
                 group.configurations = BTreeMap::from([(machine.applied, configuration)]);
                 group.commit = group.commit.max(machine.applied);
@@ -364,6 +368,7 @@ impl<'a> Recovery<'a> {
         if stream != PLACEMENT_GROUP {
             self.page_budget = u64::MAX;
         }
+
         if group.pages.iter().any(|(_, page)| page.is_none()) {
             self.pages_to_fetch
                 .insert(stream, group.pages.drain(..).map(|(location, _)| location).collect());
@@ -372,6 +377,7 @@ impl<'a> Recovery<'a> {
             self.is_fetch_due = true; // The pages arrive before the next record.
             return;
         }
+
         self.waiting_bytes -= std::mem::take(&mut group.waiting_bytes);
         let (store, _) = self.stores.of(stream);
         while let Some((location, page)) = group.pages.pop_front() {
@@ -379,6 +385,7 @@ impl<'a> Recovery<'a> {
                 self.unreadable_record.get_or_insert(location);
             }
         }
+
         while let Some(outcome) = group.apply_next(store, self.cached_locations_max) {
             if let Outcome::Placement(command) = outcome
                 && let Some(map) = &mut self.map
@@ -451,11 +458,13 @@ impl Replay for Recovery<'_> {
         if !self.has_group(record.stream) {
             return;
         }
+
         let has_checkpoint =
             self.groups.get(&record.stream).is_some_and(|group| group.has_checkpoint);
         if self.from_checkpoint && !has_checkpoint && record.kind != RecordKind::State {
             return;
         }
+
         let replayed = match record.kind {
             RecordKind::Moved | RecordKind::Page => None, // These are never replayed in log order.
             RecordKind::Entry => self.replay_entry(record, location),
@@ -469,6 +478,7 @@ impl Replay for Recovery<'_> {
                 group.items.add(record.payload, LogIndex(record.position), location)
             }
         };
+
         if replayed.is_none() {
             self.unreadable_record.get_or_insert(location);
         }

@@ -332,6 +332,7 @@ impl Draft<'_> {
         view: &GroupView<'_>,
     ) -> Result<Reply, Missing> {
         let token = |key: &Bytes| self.token(group, key, view);
+
         match task {
             Task::InRange(task) => self.run_in_range(group, task, view),
             Task::Step(step) => self.run_step(group, step, view),

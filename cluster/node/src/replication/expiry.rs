@@ -120,6 +120,7 @@ impl Expiry {
         let times_ms = self.led_group_times(shards);
         let led = || times_ms.iter().flatten().copied();
         let Some((earliest_ms, latest_ms)) = led().min().zip(led().max()) else { return false };
+
         if self.quota.is_out_of_space() {
             // The keys stay, but must leave the caches of clients.
             let feed = self.groups.feed();
@@ -129,6 +130,7 @@ impl Expiry {
             }
             return false;
         }
+
         let mut scan = self.scan_deadlines(shards, cursor.rescan, latest_ms, &times_ms);
         let has_backlog = cursor.rescan != Due::default() || scan.is_full;
         if !scan.is_full {
@@ -136,6 +138,7 @@ impl Expiry {
         } else if scan.expired.is_empty() {
             cursor.rescan = scan.last;
         }
+
         if has_backlog && scan.expired.is_empty() {
             if earliest_ms < cursor.recent.time_ms() {
                 cursor.recent = Due::default(); // The cursor was advanced by a time that was ahead.
@@ -146,6 +149,7 @@ impl Expiry {
                 return scan.is_full;
             }
         }
+
         let mut has_more = false;
         for (number, batch) in scan.expired {
             let time_ms = times_ms[(number - shards.groups().start) as usize]

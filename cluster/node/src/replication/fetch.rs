@@ -176,6 +176,7 @@ impl ValueFetcher {
                 }
             }
         }
+
         on_disk.sort_unstable_by_key(|entry| entry.pointer);
         let mut on_disk = on_disk.iter().map(|entry| (entry.pointer, entry));
         while on_disk.len() != 0 {

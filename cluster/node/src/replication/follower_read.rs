@@ -166,6 +166,7 @@ impl FollowerReads {
             None if planted(Bug::ReadIndexSkipped) => 0,
             None => self.join_next_query(request.group)?.await.ok()?,
         };
+
         let mut fetched = Fetched::default();
         let reply = loop {
             let missing = {
@@ -183,6 +184,7 @@ impl FollowerReads {
             };
             self.fetcher.fetch(request.group, missing, &mut fetched).await.ok()?;
         };
+
         self.evaluator.record_access(request, &fetched);
         if fresh_time_ms.is_some() {
             self.count_local_read();

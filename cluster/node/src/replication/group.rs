@@ -115,6 +115,7 @@ impl Group {
         let role = core.status().role;
         let mut clock = Clock::default();
         clock.observe(machine.time_ms, runtime::clock::monotonic_us());
+
         Group {
             number,
             core,

@@ -103,6 +103,7 @@ impl Groups {
                 _ => others.insert(group.number, group),
             }
         }
+
         Rc::new(Groups {
             context: Rc::clone(context),
             storage: Rc::clone(storage),

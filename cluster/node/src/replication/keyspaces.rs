@@ -114,6 +114,7 @@ impl PaxosKeyspaces {
         let map = self.placement.map();
         let is_lost = self.may_have_lost.get() && !planted(Bug::LeaderDespiteCorruption);
         let mut encoded_map = Some(|| map.encode());
+
         let durable = map.catalog().keyspaces().iter().filter(|entry| entry.mode.is_durable());
         let stores = durable.flat_map(|entry| {
             // No other node can repair a private group. Anti-entropy refills it.
@@ -121,6 +122,7 @@ impl PaxosKeyspaces {
                 if is_lost && entry.mode.uses_consensus() { Start::Lost } else { Start::Empty };
             OpenedKeyspace::of(entry, start).map(move |opened| (entry, opened))
         });
+
         for (entry, opened) in stores.filter(|(_, it)| !self.is_open(it)) {
             // The first record carries the map for all keyspaces that are opened with it.
             let map = encoded_map.take().map_or(Vec::new(), |encode| encode());
@@ -129,6 +131,7 @@ impl PaxosKeyspaces {
             if !has_room || !self.reserve_space(&record) {
                 return false;
             }
+
             record.append(&self.storage, PLACEMENT_GROUP);
             self.context.set_keyspace(entry, opened.shards);
             self.storage.add_store(entry, opened.shards.store(), opened.new_store());
@@ -142,6 +145,7 @@ impl PaxosKeyspaces {
                 "opened a keyspace"
             );
         }
+
         if !self.groups.get(PLACEMENT_GROUP).is_missing_accepted_entries() {
             self.may_have_lost.set(false);
         }

@@ -135,6 +135,7 @@ impl Leader {
         let AttemptState { confirmed, ref fetched, .. } = *state;
         let mut group = self.groups.get_mut(request.group);
         let group = &mut *group;
+
         let is_read = request.request_id.is_none() && matches!(request.task, Task::Command(_));
         let skips_leader_check = is_read && planted(Bug::ReadAnywhere);
         if skips_leader_check
@@ -142,12 +143,14 @@ impl Leader {
         {
             return Attempt::Answered(reply);
         }
+
         if !group.is_leader() {
             return Attempt::Unserved(Unserved::NotLeader(group.leader()));
         }
         if let Some(attempt) = self.attempt_control(group, &request.task) {
             return attempt;
         }
+
         match request.task {
             Task::ReadIndex => {
                 return self.answer_read(group, self.progress_reply(group), confirmed, now());
@@ -165,6 +168,7 @@ impl Leader {
             }
             _ => (),
         }
+
         if let Some(request_id) = request.request_id
             && let Some(attempt) = self
                 .check_write_request(group, request_id, confirmed)
@@ -175,6 +179,7 @@ impl Leader {
         if let Some(refusal) = self.evaluator.check_bounds(group, request) {
             return refusal;
         }
+
         if !group.is_quiet_for(request) {
             return Attempt::Answered(conflict());
         } else if request.is_batch && !self.admits_batch(group, request) {
@@ -224,11 +229,13 @@ impl Leader {
         {
             group.clock.observe(time_ms, now().0);
         }
+
         let now = Moment::now();
         let now_ms = match request.request_id {
             Some(_) => group.time_ms_at(now),
             None => group.time_of_read(since_ms),
         };
+
         let evaluate = || self.evaluator.evaluate_task(group, request, fetched, now_ms, now);
         let evaluated = match self.context.long_work().run(evaluate) {
             Some(Ok(it)) if !request.is_batch || batch::is_complete(&it.reply) => it,
@@ -239,11 +246,13 @@ impl Leader {
             None if request.has_earlier_write => return Attempt::Unserved(Unserved::Busy),
             None => return Attempt::AwaitingBarrier(self.context.long_work().wait()),
         };
+
         if let Some(wait) =
             group.wait_for_accessed_keys(request, state.wait_count.get(), &evaluated)
         {
             return state.await_lock(wait);
         }
+
         self.evaluator.record_reads(request, &evaluated);
         if let Task::Versions(keys) = &request.task
             && self.expire_watched(group, keys, now_ms)
@@ -258,6 +267,7 @@ impl Leader {
             };
             return self.serve_on_lease(group, &command.borrowed(), evaluated, conclude);
         }
+
         group.end_fill_leases(&request.task, &evaluated);
         self.conclude(group, request, state, evaluated, (now, now_ms))
     }
@@ -417,6 +427,7 @@ impl Leader {
                 let node_count = self.placement.map().nodes().len();
                 let kept_count = (NODE_COUNT_MAX_OLD < node_count).then_some(2 * node_count as u32);
                 let payload = entry::open_session(group.time_ms(), *nonce, kept_count);
+
                 Some(self.propose(group, Proposal::from_payload(payload)))
             }
             Task::ChangePlacement(command) if !placement::is_supported(command) => {
@@ -595,6 +606,7 @@ impl Leader {
         let writes = &evaluated.writes;
         let event = evaluated.record.as_ref().and_then(|it| it.event.as_ref());
         let is_reply_only = writes.is_empty() && event.is_none();
+
         if is_reply_only && self.quota.is_out_of_space() {
             // The entry would hold only a reply, whose size depends on what was read. Wait instead:
             // once the pending writes are applied, the request may need no entry.
@@ -604,11 +616,13 @@ impl Leader {
         if is_reply_only {
             return None;
         }
+
         if let Some(Event::Prepared(intent)) = event
             && let Some(error) = self.quota.check_intents(intent.total_bytes)
         {
             return Some(Attempt::Answered(error));
         }
+
         let puts = match event {
             Some(Event::Prepared(intent)) => intent.writes.iter().any(|it| it.value.is_some()),
             Some(Event::Extended(extension)) => {
@@ -618,6 +632,7 @@ impl Leader {
             Some(Event::Finished(_) | Event::Continued(())) => false,
             _ => writes.iter().any(|write| matches!(write, Write::Put { .. })),
         };
+
         // Moved keys are frozen until they are stored, and their source then deletes them.
         let class = if puts && !matches!(request.task, Task::InRange(_)) {
             if evaluated.may_add {

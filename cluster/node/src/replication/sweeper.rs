@@ -186,13 +186,16 @@ impl Sweeper {
         let store = self.storage.store_of(group.number);
         let owners = self.next_owners(group.number, &store, progress);
         let fetched = std::mem::take(&mut progress.fetched);
+
         let mut orphans = Vec::new();
         let mut on_disk = Vec::new();
         let mut collectors = Vec::new();
+
         let decoded = Vec::from_iter(
             owners.iter().filter_map(|key| decode_owner(key).map(|(root, id)| (key, root, id))),
         );
         let is_settled = |key: &[u8]| is_settled(group, &store, key, progress.horizon);
+
         for same_root in decoded.chunk_by(|one, other| one.1 == other.1) {
             let Ok(live) = live_id(&store, same_root, &fetched).map_err(|root| on_disk.push(root))
             else {
@@ -212,14 +215,17 @@ impl Sweeper {
                 collectors.push(Collector::new(root, id, keys.collect(), progress.horizon));
             }
         }
+
         // A random choice, because one value may always have garbage.
         if !collectors.is_empty() {
             let index = runtime::random_u64() as usize % collectors.len();
             progress.collector = Some(collectors.swap_remove(index));
         }
+
         if orphans.is_empty() && (on_disk.is_empty() || !fetched.values.is_empty()) {
             progress.cursor = owners.get(OWNER_COUNT_MAX - 1).cloned();
         }
+
         Probe::OrphansSwept.reach_if(|| !orphans.is_empty());
         let writes = deletes(&store, &orphans);
         drop(store);

@@ -80,10 +80,12 @@ async fn scan_page(shards: &impl ShardReader, command: &OwnedInvocation) -> Repl
         unreachable!("the command is `SCAN`")
     };
     let Some(first) = shards.shard_at(cursor) else { return invalid_cursor() };
+
     let mut keys = Vec::new();
     let mut size = 0;
     let mut read_count = 0;
     let mut continuation = None;
+
     for shard in first..shards.shard_count() {
         let command_here = continuation.as_ref().unwrap_or(command);
         let Some(reply) = shards.read(shard, command_here).await else { continue };
@@ -96,11 +98,13 @@ async fn scan_page(shards: &impl ShardReader, command: &OwnedInvocation) -> Repl
         let Some((next, page)) = page else {
             return ErrorKind::InvalidPeerReply.reply("an invalid reply to SCAN");
         };
+
         size += page.iter().map(value_size).sum::<usize>();
         keys.extend(page);
         (cursor, read_count) = (next, read_count + 1);
         let wanted = count.min(SCANNED_COUNT_MAX as u64).saturating_sub(keys.len() as u64);
         let is_full = wanted == 0 || RETURNED_BYTES_MAX <= size || SCANNED_SHARDS_MAX <= read_count;
+
         if cursor == 0 || is_full || shards.shard_at(cursor) != Some(shard + 1) {
             return scan::reply_with(cursor, keys);
         }

@@ -270,6 +270,7 @@ impl Router {
         check_limits(command.arguments.iter().map(<[u8]>::len), self.string_size_max(shards))?;
         let owned = || command.into_owned();
         let one = |group| Job::One(Request::new(group, Task::Command(owned())));
+
         match command.over_all_keys() {
             Some(AllKeys::KeyRange(_)) if self.context.settings().of(shards.keyspace).is_ordered => Ok(Job::Range(shards, owned())),
  Some(AllKeys::KeyRange(_)) if shards.keyspace != DEFAULT_ID => Err(ErrorKind::Rejected.reply(
@@ -352,16 +353,19 @@ impl Router {
             call.position.permit = permit;
             return call.run().await;
         }
+
         let Some(permit) = permit else { return self.run_parts(job, caller).await };
         if !permit.is_read() {
             let reply = self.run_parts(job, caller).await;
             drop(permit); // The permit covers all parts.
             return reply;
         }
+
         // The copy is for a retry, which can only be needed if earlier reads are running.
         let mut retry_job = permit.has_earlier_reads().then(|| job.clone());
         let mut job = job;
         let routing = self.routing_version();
+
         loop {
             let parts = Rc::new(PartIntervals::default());
             let caller = Caller { parts: Some(Rc::clone(&parts)), ..caller.clone() };
@@ -369,6 +373,7 @@ impl Router {
             while let Some(earlier) = permit.wait_for_earlier_reads() {
                 let _woken = earlier.await;
             }
+
             // The intervals are compared by group, so they say nothing if a key has moved to another.
             let is_in_order =
                 permit.finish_read_parts(&parts.borrow()) && routing == self.routing_version();

@@ -59,6 +59,7 @@ impl LocalExecutor {
         if request.request_id.is_none() {
             known.since_ms = self.groups.get(request.group).time_ms();
         }
+
         loop {
             known.confirmed = false;
             match attempt {
@@ -92,6 +93,7 @@ impl LocalExecutor {
                     }
                 }
             }
+
             // A refusal would discard what was confirmed and fetched.
             if matches!(&request.task, Task::Transaction (transaction) if transaction.must_wait()) {
                 Box::pin(script::wait_for_turn()).await;

@@ -52,6 +52,7 @@ impl Node {
         let mut cursor = ExpiryCursor::default();
         let mut has_more = false;
         let mut leaders = 0;
+
         loop {
             if !has_more {
                 runtime::next_tick(TASK_INTERVAL).await;
@@ -59,6 +60,7 @@ impl Node {
             if self.context.is_closing() {
                 return self.broker.end_length_reads();
             }
+
             self.storage.engine_mut().tick();
             self.cache.tick();
             self.broker.tick();
@@ -71,6 +73,7 @@ impl Node {
             self.storage.share_range_budgets();
             self.memory_pool.tick();
             has_more = self.shrink_stores().await | self.expire(&mut cursor).await;
+
             if !self.context.is_stopping() {
                 self.paxos_keyspaces.reconcile();
                 self.splitter.tick();

@@ -78,6 +78,7 @@ impl Blocked<'_> {
             self.try_all(&command).await?;
             is_first = false;
         }
+
         let queue_nodes = || {
             Vec::from_iter(self.pop.keys.iter().map(|key| self.node.queue_node(self.keyspace, key)))
         };
@@ -88,6 +89,7 @@ impl Blocked<'_> {
                 .broker
                 .enqueue(self.waiter, (self.keyspace, self.pop), &nodes)
                 .map_err(Reply::Error)?;
+
             let mut is_granted = false;
             let mut pause = Duration::ZERO;
             loop {
@@ -102,6 +104,7 @@ impl Blocked<'_> {
                             .await?
                     }
                 };
+
                 if is_last {
                     return Ok(());
                 }

@@ -199,12 +199,15 @@ impl Node {
                 "ERR WATCH and EXEC must be in the same keyspace: SELECT it before WATCH",
             ));
         }
+
         let watches = watches.iter().map(|watch| (watch.key.clone(), watch.version)).collect();
         let mut transaction = Transaction { statements, watches };
+
         let refusal = transaction.commands().find_map(|command| match command.over_all_keys() {
             Some(_) => (!self.has_all_keys_in_transactions(keyspace)).then(not_in_transaction),
             None => self.version_refusal(keyspace, &command),
         });
+
         if let Some(refusal) = refusal {
             Execution::Done(refusal)
         } else if let ([Statement::Command(flush)], []) =

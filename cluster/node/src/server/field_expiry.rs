@@ -45,6 +45,7 @@ impl Node {
         if self.warm_restart.defers_expiry() {
             return;
         }
+
         let now_ms = self.context.wall_ms();
         let start_us = runtime::clock::monotonic_us();
         let mut due = Vec::new();
@@ -53,11 +54,13 @@ impl Node {
             Route::PrimaryReplica(id) => self.primary_replica.host.is_primary(id, slot),
             _ => true,
         };
+
         // Half, so that the other stores get a share.
         let count = IN_FLIGHT_COUNT_MAX.saturating_sub(Rc::strong_count(in_flight)) / 2;
         self.with_store(route, |store| {
             due.extend(store.due_timers(now_ms, leads).take(count).map(<[u8]>::to_vec))
         });
+
         let has_time =
             || runtime::clock::monotonic_us() - start_us < 2 * BUSY_PAUSE.as_micros() as u64;
         for key in due {
@@ -65,6 +68,7 @@ impl Node {
             let order = PipelineOrder::new();
             self.with_store(route, |store| store.update_timer(&key, |_| retry_ms));
             let execution = self.parse_and_invoke(keyspace, &[b"HPURGE", &key], &order);
+
             let this = Rc::clone(self);
             let in_flight = Rc::clone(in_flight);
             drop(runtime::spawn(async move {

@@ -59,6 +59,7 @@ impl Node {
         let Some(route) = self.placement.route(keyspace) else {
             return Box::pin(async move { Err(unknown_keyspace_error(keyspace.into())) });
         };
+
         let (key, condition) = key_and_condition(&command);
         let mask = self.version_mask(route);
         let watch = match condition {
@@ -74,9 +75,11 @@ impl Node {
             }
             _ => None,
         };
+
         let execution = statements_of(&command).map(|statements| {
             self.start_transaction(keyspace, statements, watch.as_slice(), order)
         });
+
         let this = Rc::clone(self);
         let key = key.clone();
         Box::pin(async move {

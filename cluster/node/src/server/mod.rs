@@ -161,10 +161,12 @@ impl Node {
         if self.placement.map().servers().count() == 1 {
             return;
         }
+
         self.primary_replica.host.begin_stop(will_save);
         let after = |time: Duration| runtime::clock::monotonic_us() + time.as_micros() as u64;
         let mut deadline = after(limit);
         let deadline_max = after(4 * limit);
+
         while runtime::clock::monotonic_us() < deadline {
             if self.primary_replica.host.is_refilling() {
                 deadline = deadline_max.min(after(limit));
@@ -183,6 +185,7 @@ impl Node {
             }
             runtime::sleep(Duration::from_millis(20)).await;
         }
+
         if self.primary_replica.host.is_needed() {
             tracing::warn!("stopping before all cache shards were handed over; keys may be lost");
         }

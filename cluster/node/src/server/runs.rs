@@ -354,10 +354,12 @@ fn distribute(mut members: Vec<Member>, reply: Reply) -> Vec<Member> {
         Reply::Error(_) => reply,
         _ => ErrorKind::InvalidPeerReply.reply("an invalid reply to a transaction"),
     };
+
     if is_unapplied(&error) || PlantedBug::RunRepeated.is_planted() {
         Probe::RunSeparated.reach();
         return members;
     }
+
     // A read that is repeated now could see the writes that follow it.
     let last_write = members.iter().rposition(|member| member.request.may_write());
     let trailing_reads = members.split_off(last_write.map_or(0, |index| index + 1));

@@ -247,6 +247,7 @@ async fn initialize(
     let identity =
         Identity { cluster: config.cluster.id, node: replica.0, name: config.name.clone() };
     let mut engine = Engine::create(disk, config.engine.clone(), identity).await?;
+
     let known = known_members
         .iter()
         .cloned()
@@ -258,10 +259,12 @@ async fn initialize(
     for payload in records.flat_map(|record| record.payloads(part_size)) {
         sequence = engine.append(&to_log_record(PLACEMENT_GROUP, LogIndex(0), &payload))?.0;
     }
+
     let mut events = Vec::new();
     while engine.durable() < sequence {
         std::future::poll_fn(|context| engine.poll(context, &mut events)).await?;
     }
+
     let recovered = BTreeMap::new();
     let page_segments = BTreeSet::new();
     let bootstrap_map = map.clone();
@@ -294,6 +297,7 @@ pub(super) async fn recover(
     let options = evenkeel_engine::Options { owner, ..config.engine.clone() };
     let opened = Engine::open(disk, options, &mut recovery).await;
     let (engine, opened) = opened.map_err(|error| open_error(config, error))?;
+
     if let Some(count) = recovery.mismatched_shard_count() {
         let configured = config.cluster.shard_count;
         let problem = format!(
@@ -307,6 +311,7 @@ pub(super) async fn recover(
         let offset = location.offset;
         return Err(NodeError::Foreign { segment, offset });
     }
+
     tracing::info!(
         records = opened.records,
         clean = opened.clean,
@@ -314,6 +319,7 @@ pub(super) async fn recover(
         ms = (runtime::clock::monotonic_us() - started_us) / 1_000,
         "the log has been read"
     );
+
     recovery.discard_dropped();
     let replica = ReplicaId(opened.identity.node);
     let damaged = opened.damaged;
@@ -326,6 +332,7 @@ pub(super) async fn recover(
         };
         assess_damage(&mut recovery, &damaged);
     }
+
     let Recovery {
         groups: recovered,
         stores,
@@ -340,6 +347,7 @@ pub(super) async fn recover(
         true => engine.segments().map(|(segment, _)| segment).chain(page_segments).collect(),
         false => page_segments,
     };
+
     // The bootstrap record is among the first records of every log. If it is missing from an intact
     // log, the node crashed during initialization.
     let missing_bootstrap =

@@ -204,6 +204,7 @@ impl Node {
             scrub: self.scrubber.status(),
             ..NodeStatus::default()
         };
+
         self.storage.report(&mut status);
         self.quota.report(&mut status);
         self.spill.report(&mut status);
@@ -221,6 +222,7 @@ impl Node {
         self.client.report(&mut status);
         self.primary_replica.report(&mut status);
         self.replica_gc.report(&mut status);
+
         let has_leader = |number: &u32| self.leader_reports.leader_of(*number).is_some();
         status.shards_with_leader =
             self.context.default_shards().groups().filter(has_leader).count();
@@ -353,6 +355,7 @@ impl Node {
     pub fn keys_in_slot(self: &Rc<Node>, keyspace: u8, slot: u16, limit: usize) -> Execution {
         let node = Rc::clone(self);
         let route = self.placement.route(keyspace);
+
         if let Some(Route::MultiMaster(id)) = route {
             let mut reply = Box::pin(async move {
                 match node.multi_master.keys_in_slot(id, slot).await {
@@ -368,6 +371,7 @@ impl Node {
                 .now_or_never()
                 .map_or(Execution::Pending(reply), Execution::Done);
         }
+
         let list = move |store: &Store| {
             Vec::from_iter(
                 store
@@ -377,12 +381,14 @@ impl Node {
                     .map(|(key, _)| Reply::bulk(key)),
             )
         };
+
         let has_spilled =
             self.with_stores(keyspace, |it| it.spilled_in_bucket(slot)).any(|count| count != 0);
         let Some(Route::Consensus(shards)) = route.filter(|_| has_spilled) else {
             let keys = self.with_stores(keyspace, list).flatten().take(limit);
             return Execution::Done(Reply::Array(keys.collect()));
         };
+
         Execution::Pending(Box::pin(async move {
             let mut keys = Vec::new();
             for group in shards.by_store().map(|shards| shards.group_of(slot)) {

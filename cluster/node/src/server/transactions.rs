@@ -44,6 +44,7 @@ impl Node {
     ) -> Result<Option<Vec<ItemReply>>, RequestError> {
         let route = self.transactional_route(keyspace)?;
         let mask = self.version_mask(route);
+
         for operation in &mut operations {
             if let ItemCommand::Put { key, condition, .. }
             | ItemCommand::Delete { key, condition } = operation
@@ -59,10 +60,12 @@ impl Node {
                 _ => (),
             }
         }
+
         let statements = operations.iter().map(statements_of).collect::<Result<Vec<_>, _>>()?;
         let transaction = Transaction::of(statements.concat());
         transaction::slots_of(&transaction, self.string_size_max(keyspace)).map_err(to_error)?;
         let all = Conditional { transaction, conditions, fails_as_a_whole: true };
+
         let request = OwnOrder(PipelineOrder::new());
         let caller = Caller::new(&request.0);
         let result = match route {
@@ -74,6 +77,7 @@ impl Node {
         };
         let (reply, before) = result.map_err(to_error)?;
         let Reply::Array(replies) = reply.into_result()? else { return Ok(None) };
+
         let mut replies = replies.into_iter();
         let mut written = BTreeSet::new();
         let results = operations.iter().zip(statements).map(|(operation, statements)| {

@@ -65,6 +65,7 @@ impl Node {
         if !self.has_transfers(keyspace) || command.payload().is_some_and(fits_one_request) {
             return None;
         }
+
         let transfer =
             Transfer { node: Rc::clone(self), keyspace, order: order.nested(Nesting::Innermost) };
         if command.payload().is_some() {
@@ -75,6 +76,7 @@ impl Node {
                 transfer.restore(owned).await.unwrap_or_else(|error| error)
             }))));
         }
+
         let key = Bytes::copy_from_slice(command.keys().next()?);
         let count = batch_limit(FIRST_PAGE_COUNT, "dump-first-page") as u64;
         let first = match self.invoke(keyspace, &codec::dump_page(&key, 0, count).borrowed(), order)
@@ -84,6 +86,7 @@ impl Node {
             }
             first => first,
         };
+
         // This keeps the later writes of the pipeline from running between the pages.
         let slots = Slots::One(slots::slot(&key));
         let entry = match route {
@@ -94,6 +97,7 @@ impl Node {
             Route::PrimaryReplica(_) => Some(order.enter(Kind::Write, slots)),
             _ => None,
         };
+
         Some(Execution::Pending(Box::pin(async move {
             let _entry = entry;
             match first.reply().await {

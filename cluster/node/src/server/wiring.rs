@@ -59,6 +59,7 @@ pub(super) fn assemble(
         page_segments,
         ..
     } = startup_state;
+
     let context = NodeContext::new(config, replica, pool_bytes);
     let shards = recovered.keys().copied().filter(|number| *number != PLACEMENT_GROUP);
     let loading = Loading::new(shards.collect());
@@ -68,8 +69,10 @@ pub(super) fn assemble(
         context.set_keyspace(entry, shards);
         storage.add_store(entry, id, store);
     }
+
     let quota = Quota::new(&context, &storage);
     let spill = KeySpill::new(&context, &storage);
+
     let peers = peers(&context, &map, security);
     peers.set_durable(storage.engine().durable().0);
     let gossip = Gossip::new(&peers);
@@ -77,12 +80,14 @@ pub(super) fn assemble(
         Placement::new(&context, &peers, &gossip, map, bootstrap_map, is_initial_member);
     storage.apply_settings();
     let members = KnownMembers::new(&context, &storage, &peers, known_members);
+
     let broker = Broker::new(&context, &peers, &placement);
     let feed = ChangeFeed::new(&broker);
     let cache = LocalCache::new(&context, &feed);
     let memory_keyspaces = MemoryKeyspaces::new(&context, &placement, &feed, &cache);
     let memory_pool = MemoryPool::new(&context, &storage, &memory_keyspaces);
     memory_pool.divide_evenly();
+
     let groups = restore_groups(&context, &storage, &placement, &mut recovered);
     let forwarder = Forwarder::new(&peers, &context.config().timing);
     let groups = Groups::new(
@@ -96,6 +101,7 @@ pub(super) fn assemble(
     let follower_reads = FollowerReads::new(&context, &forwarder, &groups, &evaluator, &fetcher);
     let expiry = Expiry::new(&context, &storage, &quota, &groups, &leader);
     let sweeper = Sweeper::new(&context, &storage, &quota, &groups, &leader, &fetcher);
+
     let snapshot_sender = SnapshotSender::new(
         &context, &storage, &quota, &spill, &peers, &placement, &groups, &fetcher,
     );
@@ -103,6 +109,7 @@ pub(super) fn assemble(
         SnapshotReceiver::new(&context, &storage, &quota, &spill, &peers, &placement, &groups);
     let catch_up = CatchUp::new(&storage, &quota, &peers, &groups, &snapshot_sender);
     let backups = Backups::new(&context, &storage, &quota, &groups, &leader, &fetcher);
+
     let checkpointer = Checkpointer::new(
         &context,
         &storage,
@@ -116,6 +123,7 @@ pub(super) fn assemble(
     );
     let compactor = Compactor::new(&context, &storage, &quota, &snapshot_receiver, &checkpointer);
     let scrubber = Scrubber::new(&context, &storage, &spill, &fetcher);
+
     let local = LocalExecutor::new(&context, &storage, &groups, &leader, &fetcher, &backups);
     let reply_sizes = ReplySizes::new(&context, &storage, &placement, &groups, &cache);
     let forward_server = ForwardServer::new(&context, &peers, &groups, &local, &reply_sizes);
@@ -139,6 +147,7 @@ pub(super) fn assemble(
         &reply_sizes,
         &client,
     );
+
     let primary_replica = PrimaryReplica::new(
         &context,
         &peers,
@@ -158,6 +167,7 @@ pub(super) fn assemble(
     );
     let multi_master =
         MultiMaster::new(&context, &storage, &quota, &spill, &peers, &placement, &groups, &client);
+
     let pending_shards = PendingShards::new(recovered, page_segments);
     let loader =
         Loader::new(&context, &storage, &quota, &spill, &placement, &groups, pending_shards);
@@ -171,12 +181,14 @@ pub(super) fn assemble(
         &client,
         &loader,
     );
+
     let admin = Admin::new(&context, &peers, &placement, &groups, &client);
     let membership =
         Membership::new(&context, &peers, &placement, &members, &groups, &client, profile);
     let replica_gc = ReplicaGc::new(&context, &placement, &groups, &snapshot_receiver, &admin);
     let backup_client =
         BackupClient::new(&context, &forwarder, &placement, &local, &client, &router);
+
     let leader_reports = LeaderReports::new(&context, &peers, &placement, &groups);
     let summaries = Summaries::new(&peers, &placement);
     let peer_health = PeerHealth::new(&groups);
@@ -210,11 +222,13 @@ pub(super) fn assemble(
         &leader_reports,
         &health,
     );
+
     let rebalancer =
         Rebalancer::new(&context, &placement, &admin, &leader_reports, &rebalancer_reports);
     let splitter = Splitter::new(&storage, &quota, &placement, &groups, &client, &admin);
     let evictor =
         Evictor::new(&context, &storage, &quota, &placement, &groups, &snapshot_receiver, &client);
+
     connect_callbacks(&spill, &groups, &catch_up);
     Rc::new(Node {
         version_salt: Default::default(),

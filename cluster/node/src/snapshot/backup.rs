@@ -151,10 +151,12 @@ impl Backups {
         if !group.is_leader() {
             return Attempt::Unserved(Unserved::NotLeader(group.leader()));
         }
+
         let existing = self.backups.borrow().get(&id).cloned();
         if let Some(backup) = existing {
             return Attempt::Answered(self.begin_reply(&backup)); // A retry: the reply was lost.
         }
+
         let sets = BTreeSet::from_iter(self.backups.borrow().keys().map(|id| *set_of(*id).end()));
         let is_new_set = !sets.contains(set_of(id).end());
         if is_new_set && BACKUP_COUNT_MAX <= sets.len() {
@@ -169,6 +171,7 @@ impl Backups {
                  freeing more: try again later",
             ));
         }
+
         if let Some(wait) = group.wait_for_intents() {
             return Attempt::AwaitingBarrier(wait);
         }
@@ -179,6 +182,7 @@ impl Backups {
         if !confirmed {
             self.leader.observe_lease(group);
         }
+
         // Pin before opening the view, so that every value it refers to stays in the log.
         let pin = match planted(Bug::BackupNotPinned) {
             true => None,
@@ -197,6 +201,7 @@ impl Backups {
             last_request_us: Cell::new(runtime::clock::monotonic_us()),
             parts: RefCell::default(),
         });
+
         self.backups.borrow_mut().insert(id, Rc::clone(&backup));
         if is_new_set {
             drop(runtime::spawn(Rc::clone(self).watch_set(id)));
@@ -339,6 +344,7 @@ impl Backups {
             if entries.is_empty() && backup.view.is_finished() {
                 return Ok(Reply::Null);
             }
+
             let take = |entry: &ViewEntry, value: &[u8]| {
                 if !is_expired(entry.expires_at_ms, backup.taken_ms) {
                     let expires_at_ms = backup.time_mapping.to_wall(entry.expires_at_ms);
@@ -346,6 +352,7 @@ impl Backups {
                     append_to_parts(&mut parts, backup.shard(), &saved, entry.value_type);
                 }
             };
+
             if let Err(key) = self.fetcher.read_view_values(backup.group, entries, take).await {
                 if backup.view.is_invalidated() || self.context.is_closing() {
                     // The snapshot was dropped and its pin released, so the failed read does not
@@ -361,6 +368,7 @@ impl Backups {
             }
             runtime::yield_now().await;
         }
+
         let part = parts.remove(0);
         backup.parts.borrow_mut().unsent = parts;
         Ok(Reply::Bulk(part.finish()))

@@ -117,6 +117,7 @@ impl CatchUp {
         let mut backoff = Duration::ZERO;
         let mut is_retry = false;
         let mut has_failed = false;
+
         while let Some(first) = lagging_follower
             .next_request(&self.quota, || self.is_ack_outstanding(number, to, end))
             .await
@@ -124,6 +125,7 @@ impl CatchUp {
             let needed = first.min(self.groups.match_index(number, to).unwrap_or_default().next());
             lagging_follower.retain_from(Some(needed));
             pins.advance_to(needed);
+
             if end != Some(first) {
                 // One restart from the same index may be packet loss. A second suggests that the
                 // follower's log is full. Then unpin and back off, so that this node's disk is
@@ -140,6 +142,7 @@ impl CatchUp {
                     pins = LogPins::new(&self, number);
                 }
             }
+
             if self.quota.is_blocked_by_pins() {
                 pins = LogPins::new(&self, number); // Free the pinned space for clients.
             }
@@ -150,6 +153,7 @@ impl CatchUp {
                 self.groups.step_with(number, input, Terms::Entries { previous: 0, term });
                 continue;
             }
+
             drop(pins); // Nothing has to be kept until the snapshot is taken.
             lagging_follower.retain_from(None);
             let permit = self.snapshot_permits.acquire().await;
@@ -159,6 +163,7 @@ impl CatchUp {
                 true => self.send_snapshot(number, to, is_retry, has_failed).await,
                 false => None,
             };
+
             is_retry = installed.is_none();
             has_failed = is_retry && (can_send || has_failed);
             drop(permit);
@@ -171,6 +176,7 @@ impl CatchUp {
             lagging_follower.clear_request();
             self.groups.step(number, Input::SnapshotEnded { to });
         }
+
         drop(pins);
         self.groups.end_catch_up(number, to);
     }
@@ -244,6 +250,7 @@ impl CatchUp {
     async fn read_entries(&self, number: u32, first: LogIndex) -> Option<(Vec<Payload>, u64)> {
         let _permit = self.fetch_permits.acquire().await;
         let (term, count) = self.groups.get(number).entry_locations().term_from(first);
+
         let locations = {
             let group = self.groups.get(number);
             let engine = self.storage.engine();
@@ -255,6 +262,7 @@ impl CatchUp {
                 locations.take_while(|location| engine.has_segment(location.segment)),
             )
         };
+
         let mut payloads = Vec::new();
         let mut bytes = 0;
         'reading: for batch in locations.chunks(READS_AHEAD_MAX) {
@@ -272,6 +280,7 @@ impl CatchUp {
                 payloads.push(payload);
             }
         }
+
         (!payloads.is_empty()).then_some((payloads, term))
     }
 }

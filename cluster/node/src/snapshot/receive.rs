@@ -192,6 +192,7 @@ impl SnapshotReceiver {
         if self.is_live_copy(chunk.id) {
             return self.on_live_chunk(from, chunk);
         }
+
         let mut transfers = self.inbound.borrow_mut();
         let Some(inbound) = transfers.values_mut().find(|inbound| inbound.begin.id == chunk.id)
         else {
@@ -204,6 +205,7 @@ impl SnapshotReceiver {
             transfers.retain(|_, inbound| inbound.begin.id != chunk.id);
             return self.refuse_snapshot(from, chunk.id, "no space for the snapshot");
         }
+
         let state_size = inbound.state.len() + chunk.state.len();
         if inbound.from != from || inbound.chunks != chunk.index || STATE_SIZE_MAX < state_size {
             return; // The sender will time out and restart the transfer.
@@ -211,6 +213,7 @@ impl SnapshotReceiver {
         if chunk.items.iter().any(is_too_large) {
             return self.refuse_snapshot(from, chunk.id, TOO_LARGE);
         }
+
         inbound.last_frame_us = runtime::clock::monotonic_us();
         self.reservation.note_arrival();
         inbound.state.extend_from_slice(&chunk.state);
@@ -224,6 +227,7 @@ impl SnapshotReceiver {
             let added = inbound.items.add(&payload, LogIndex(version), location);
             added.expect("the payload was encoded above");
         }
+
         inbound.chunks += 1;
         let ack = SnapshotAck { id: chunk.id, chunks_taken: inbound.chunks, ..Default::default() };
         let this = Rc::clone(self);
@@ -351,6 +355,7 @@ impl SnapshotReceiver {
         if self.context.is_closing() {
             return None;
         }
+
         let Inbound { begin, state, items, checkpoints, .. } = inbound;
         let mut reader = Reader::new(&state);
         // This field is local to each replica, so the sender's value is ignored.
@@ -359,11 +364,13 @@ impl SnapshotReceiver {
             discarded_upto,
             ..StateMachine::decode(&mut Reader::new(reader.sized()?))?
         };
+
         let map = Some(reader.sized()?.to_vec()).filter(|map| !map.is_empty());
         let decoded = match &map {
             Some(bytes) => Some(self.placement.decode_peer_map(bytes)?),
             None => None,
         };
+
         let configuration = codec::voters_from_wire(begin.configuration?)?;
         let configuration = match planted(Bug::SnapshotWithoutVoters) {
             true => self.groups.get(number).core().configuration().clone(),
@@ -374,6 +381,7 @@ impl SnapshotReceiver {
         if machine.applied != mark.slot {
             return None;
         }
+
         let mut group = self.groups.get_mut(number);
         let commit = group.committed();
         if mark.slot <= commit || group.is_installing() || group.is_leader() {
@@ -382,6 +390,7 @@ impl SnapshotReceiver {
         if checkpoints != group.checkpoints() && !planted(Bug::SnapshotAcrossCheckpoint) {
             return None; // Replay would start at the checkpoint and miss the items before it.
         }
+
         group.begin_install();
         let id = begin.id;
         let promised = group.core().status().promised;

@@ -91,6 +91,7 @@ pub(crate) fn evaluate(
         }
         AllKeys::KeyRange(_) => Reply::error("ERR malformed range request from a peer"),
     };
+
     Ok((reply, Vec::new()))
 }
 
@@ -122,13 +123,16 @@ fn scan_page(
     let start = start.max(Place::start(slots.start));
     let end = slots.end.max(start.slot);
     let count = usize::try_from(count).unwrap_or(usize::MAX).min(SCANNED_COUNT_MAX);
+
     // A cursor from an earlier release uses another order within the slot. Restart the slot in that
     // case, which may return some keys twice.
     let mut first = Rank::from_number(start.hash).unwrap_or_default();
+
     let mut keys = Vec::new();
     let mut examined = 0;
     let mut size = 0;
     let mut steps = 0;
+
     for slot in start.slot..end {
         match require_resident(store, slot) {
             Ok(()) => (),
@@ -137,6 +141,7 @@ fn scan_page(
             // Return the keys so far, so that a call reloads at most one bucket.
             Err(_) => return Ok(scan::reply(Place::start(slot).cursor(), keys)),
         }
+
         let first = std::mem::take(&mut first);
         if store.len_in(slot) == 0 {
             continue;
@@ -146,6 +151,7 @@ fn scan_page(
         } else {
             count.max(examined + SLOT_BATCH_COUNT)
         };
+
         let mut last = None;
         for (rank, key, found) in store.keys_from(slot, first) {
             let is_full = examined_max <= examined
@@ -165,11 +171,13 @@ fn scan_page(
                 keys.push(Bytes::copy_from_slice(key));
             }
         }
+
         examined += store.flushed_len_in(slot);
         if count <= examined {
             return Ok(scan::reply(Place::start(slot + 1).cursor(), keys));
         }
     }
+
     Ok(scan::reply(Place::start(end).cursor(), keys))
 }
 

@@ -162,6 +162,7 @@ impl StateMachine {
             }
             SessionLookup::NoSession => return Some(Outcome::NoSession),
         }
+
         let holds = |(key, expected): (&[u8], u64)| match expected & ABSENT {
             0 => version_of(store, key, self.time_ms) == expected,
             _ => watch_token(store, &self.delete_watermarks, key, self.time_ms) == expected,
@@ -178,6 +179,7 @@ impl StateMachine {
             Probe::StaleWriteDropped.reach_if(|| conditions_hold);
             return Some(Outcome::ConditionFailed);
         }
+
         (self.ballot, self.last_write_index) = (write.term_of_evaluation.ballot, index.0);
         let expired_before = store.stats().expired;
         for (position, typed @ (operation, _)) in batch.typed_operations().enumerate() {
@@ -186,6 +188,7 @@ impl StateMachine {
                 self.delete_watermarks.insert(slots::slot(key), index.0);
             }
         }
+
         if self.lost_upto.0 != 0 {
             self.transactions.discard_writes_to(
                 batch
@@ -193,6 +196,7 @@ impl StateMachine {
                     .map(|(Operation::Put { key, .. } | Operation::Delete { key })| key),
             );
         }
+
         match write.attachment {
             Some(Attachment::Bounds(bytes)) => self.bounds = Bounds::decode(bytes).map(Box::new),
             Some(Attachment::Record(bytes)) => {
@@ -207,6 +211,7 @@ impl StateMachine {
             }
             None => (),
         }
+
         self.sessions.applied(write.request_id, index.0, write.reply);
         None
     }
@@ -282,11 +287,13 @@ impl StateMachine {
             vanished.insert(slot, reader.u64()?);
         }
         let sessions = Sessions::decode(reader)?;
+
         // The encoding of earlier releases ends here or after one of the following fields.
         let ballot = ballot(reader).unwrap_or_default();
         let last_write_index = reader.u64().unwrap_or(0);
         let discarded_upto = LogIndex(reader.u64().unwrap_or(0));
         let term_start_index = LogIndex(reader.u64().unwrap_or(0));
+
         Some(StateMachine {
             applied,
             time_ms,

@@ -184,6 +184,7 @@ impl MetaRecord {
 
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut target = Vec::new();
+
         match self {
             MetaRecord::Promised(ballot) => {
                 target.push(KIND_PROMISED);
@@ -220,11 +221,13 @@ impl MetaRecord {
                 record.encode(&mut target);
             }
         }
+
         target
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Option<MetaRecord> {
         let mut reader = Reader::new(bytes);
+
         match reader.u8()? {
             KIND_PROMISED => Some(MetaRecord::Promised(ballot(&mut reader)?)),
             KIND_SNAPSHOT => {

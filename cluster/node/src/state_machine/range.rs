@@ -143,6 +143,7 @@ pub(crate) fn read_range(
     let mut spilled = Vec::new();
     let mut examined = 0;
     let mut bytes = 0;
+
     store.walk_range((range.min, range.max), range.reverse, |slot, key| {
         if part.items.len() == range.count || examined == examined_max {
             part.resume_key = Some(Bytes::copy_from_slice(key));
@@ -150,6 +151,7 @@ pub(crate) fn read_range(
         }
         examined += 1;
         let Some(now_ms) = time_of(slot) else { return ControlFlow::Continue(()) };
+
         // A spilled key counts as a string until it is reloaded.
         let found = match store.may_be_spilled(slot, key) {
             true => store.peek_unspilled(slot, key).map(|it| (it, store.value_type(slot, key))),
@@ -158,6 +160,7 @@ pub(crate) fn read_range(
         if found.is_some_and(|(found, _)| is_expired(found.expires_at_ms, now_ms)) {
             return ControlFlow::Continue(());
         }
+
         let key = Bytes::copy_from_slice(key);
         let value_type = found.map_or(ValueType::STRING, |(_, value_type)| value_type);
         let has_value = range.with_values && value_type.with_chunks(false) == ValueType::STRING;
@@ -171,6 +174,7 @@ pub(crate) fn read_range(
             part.resume_key = Some(key);
             return ControlFlow::Break(());
         }
+
         let Some((found, _)) = found else {
             if has_value || store.may_be_spilled_with_expiry(slot, &key) {
                 spilled.push(key.clone());
@@ -178,6 +182,7 @@ pub(crate) fn read_range(
             part.items.insert(key, None);
             return ControlFlow::Continue(());
         };
+
         let value = match value_type.has_chunks() {
             _ if !has_value => Ok(None),
             true if let (Some(table), Value::Memory(root)) =
@@ -197,6 +202,7 @@ pub(crate) fn read_range(
         part.items.insert(key, value);
         ControlFlow::Continue(())
     });
+
     if !spilled.is_empty() {
         return Err(Missing::Keys(spilled));
     }

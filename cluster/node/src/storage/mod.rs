@@ -303,6 +303,7 @@ impl Storage {
                 }
             }
         }
+
         true
     }
 

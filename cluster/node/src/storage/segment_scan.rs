@@ -48,6 +48,7 @@ impl Storage {
             if own_slots.is_empty() || matches!(record.kind, RecordKind::State | RecordKind::Page) {
                 return;
             }
+
             let Ok(batch) = Batch::decode(record.payload) else { return };
             let mut store = self.store_of_mut(group);
             let stored_bytes = u64::from(location.size) / batch.operations().count().max(1) as u64;

@@ -327,10 +327,12 @@ impl Peers {
             }
             false
         });
+
         let removed: Vec<ReplicaId> = by_replica.keys().copied().collect();
         let mut member_links = Vec::new();
         let mut reference_links = Vec::new();
         let voters = map.voters();
+
         for node in map.nodes().iter().filter(|node| node.name != self.me.name) {
             let link = self.link(&node.name).unwrap_or_else(|| self.add(node));
             if link.addresses.borrow_mut().set_mapped(node.peer_address) && !link.connected.get() {
@@ -349,6 +351,7 @@ impl Peers {
             member_links.push(Rc::clone(&link));
             by_replica.insert(node.replica, link);
         }
+
         self.member_links.replace(member_links);
         self.reference_links.replace(reference_links);
         *self.by_replica.borrow_mut() = by_replica;
@@ -356,6 +359,7 @@ impl Peers {
         *self.map.borrow_mut() = map.encode().into();
         self.map_epoch.set(map.epoch());
         self.cluster_version.set(map.catalog().version());
+
         // Send the map unasked: a removed node without replicas sends nothing that reveals its
         // stale epoch as long as it has requests to forward.
         for replica in removed {

@@ -258,11 +258,13 @@ impl<'v> Collection<'v, '_> {
             let value_type = ValueType::from_byte(self.kind as u8 | COMPACT_MARK);
             return Ok((compact.into_bytes(), value_type));
         }
+
         if self.is_packed && self.chunks.are_in_table() {
             // Otherwise the nodes that never change would be copied with each change of their parent.
             self.ordered.detach(&mut self.chunks)?;
             self.members.detach(&mut self.chunks)?;
         }
+
         let mut root = Vec::with_capacity(ROOT_CAPACITY);
         put_number(self.added_count, &mut root);
         put_number(self.element_size_max as u64, &mut root);
@@ -277,12 +279,14 @@ impl<'v> Collection<'v, '_> {
         } else if value_type.has_timer() {
             root.extend(self.earliest_ms.to_le_bytes());
         }
+
         let id = self.chunks.id.filter(|_| is_large && stores_chunks);
         if id.is_some() {
             let mut with_head = self.chunks.encode_head();
             with_head.extend_from_slice(&root);
             root = with_head;
         }
+
         if u32::try_from(self.item_count()).is_err() {
             return Err(rejected(format!("ERR a collection can have {} elements", u32::MAX)));
         } else if VALUE_SIZE_MAX < root.len() {

@@ -125,6 +125,7 @@ impl<'v, 'a> StringValue<'v, 'a> {
         if size != self.size() {
             evaluation.check_size(size)?;
         }
+
         match self.form {
             Form::Sparse(mut string) => {
                 string.write(size, patches)?;
@@ -154,6 +155,7 @@ impl<'v, 'a> StringValue<'v, 'a> {
                 }
             }
         }
+
         Ok(size)
     }
 }

@@ -113,6 +113,7 @@ impl Loader {
             let Some((_, cache)) = self.caches.iter().find(|(id, _)| id.0 == keyspace) else {
                 continue;
             };
+
             let (key, value, value_type, expires_at_ms) = match entry {
                 Entry::Put { key, value, expires_at_ms } => (key, value, 0, expires_at_ms),
                 Entry::PutTyped { key, value, value_type, expires_at_ms } => {
@@ -127,9 +128,11 @@ impl Loader {
                 }
                 _ => return Err(SaveFileError::Corrupt),
             };
+
             if KEY_SIZE_MAX < key.len() || VALUE_SIZE_MAX < value.len() {
                 return Err(SaveFileError::Corrupt);
             }
+
             let slot = slots::slot(key);
             let value_type = ValueType::from_byte(value_type);
             let table = ChunkTable::id_in(value, value_type);

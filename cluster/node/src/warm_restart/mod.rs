@@ -166,6 +166,7 @@ impl WarmRestart {
         if sources.is_empty() {
             return;
         }
+
         let started_us = monotonic_us();
         let timeout_us = options.shutdown_timeout.as_micros() as u64;
         let stop_begun_us = self.stop_begun_us.get().unwrap_or(started_us);
@@ -173,6 +174,7 @@ impl WarmRestart {
         let stop_begun_us = self.context.supports(Feature::SaveTrailer).then_some(stop_begun_us);
         let stamp = self.stamp(self.storage.engine().generation());
         let engine = &self.context.config().engine;
+
         let mut keys = 0;
         let now_ms = self.trusted_time_ms();
         let target = save::Target {
@@ -184,6 +186,7 @@ impl WarmRestart {
             stop_begun_us,
         };
         let result = save::write(target, &manifest, &sources, &mut keys).await;
+
         let ms = (monotonic_us() - started_us) / 1_000;
         match result {
             Ok(()) => tracing::info!(keys, ms, "saved the in-memory keyspaces"),
@@ -224,6 +227,7 @@ impl WarmRestart {
         let started_us = monotonic_us();
         let stamp = self.stamp(self.storage.engine().stop_generation());
         let encryption = self.context.config().engine.encryption.as_ref();
+
         let (mut reader, manifest) = match load::open(file, stamp, encryption) {
             Ok(Some(opened)) => opened,
             Ok(None) => return,
@@ -232,10 +236,12 @@ impl WarmRestart {
                 return tracing::warn!(%error, "ignoring the save file; its keys are not loaded");
             }
         };
+
         let caches = self.caches_for(&manifest);
         let mut loader = Loader::new(caches.clone(), self.trusted_time_ms());
         let result = loader.load_blocks(&mut reader, &self.memory_pool).await;
         let (keys, trailer) = loader.finish();
+
         let mut copies = manifest.saved_copies();
         copies.copies.retain(|shard, _| caches.iter().any(|(id, _)| *id == shard.keyspace));
         copies.is_partial |= result.is_err() || copies.copies.len() < manifest.copy_count();
@@ -243,6 +249,7 @@ impl WarmRestart {
             self.primary_replica.host.restore_copies(&copies);
         }
         self.await_confirmed_map(&manifest, caches);
+
         let ms = (monotonic_us() - started_us) / 1_000;
         self.start.set(Some(WarmStart {
             is_complete: result.is_ok(),

@@ -149,12 +149,14 @@ impl Auto {
         if !self.shadows.is_empty() && self.requests_in_round < REQUESTS_MIN {
             return None;
         }
+
         let items_max = ITEMS_MAX.min(budget / BUDGET_PARTS / ITEM_BYTES / CANDIDATES.len() as u64);
         if self.requests_in_round < (len >> self.sample_bits) * REQUESTS_PER_ITEM
             && !self.shadows.is_empty()
         {
             return None;
         }
+
         self.requests_in_round = 0;
         let sample_bits = (len / items_max.max(1)).checked_ilog2().map_or(0, |bits| bits + 1);
         if self.shadows.is_empty() || 1 < self.sample_bits.abs_diff(sample_bits) {
@@ -165,17 +167,20 @@ impl Auto {
             (self.scores, self.requests) = Default::default();
             return None;
         }
+
         let best = (0..CANDIDATES.len())
             .max_by(|one, other| self.scores[*one].hits.total_cmp(&self.scores[*other].hits))?;
         let lead = self.scores[best].hits - self.scores[self.active].hits;
         let chance = LEAD_DEVIATIONS * self.scores[best].differences.sqrt();
         let is_ahead = chance.max(self.requests * LEAD_PER_MILLE / 1000.0) < lead;
+
         for score in &mut self.scores {
             score.hits /= 2.0;
             score.differences /= 2.0;
         }
         self.requests /= 2.0;
         self.refills.halve();
+
         if is_ahead {
             self.active = best;
             self.scores.iter_mut().for_each(|score| score.differences = 0.0);

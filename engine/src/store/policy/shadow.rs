@@ -94,6 +94,7 @@ impl Shadow {
         if self.queues[queue as usize].is_empty() {
             queue = if queue == Queue::Main { Queue::Young } else { Queue::Main };
         }
+
         let mut rival = None;
         if matches!(self.policy.rule(), Rule::Lfu(_)) && queue == Queue::Young {
             rival = self.queues[Queue::Main as usize].front().copied();
@@ -104,6 +105,7 @@ impl Shadow {
                 queue = Queue::Main;
             }
         }
+
         let hash = self.queues[queue as usize].pop_front().expect("a queue is not empty");
         let len = self.items.len();
         let Entry::Occupied(mut entry) =
@@ -113,6 +115,7 @@ impl Shadow {
         };
         let item = entry.get_mut();
         let size = u64::from(item.size);
+
         let decision = self.policy.examine(queue, item.usage, hash, rival, len);
         match decision {
             Decision::Reinsert(to, usage) if 0 < *chances => {

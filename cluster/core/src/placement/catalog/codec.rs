@@ -482,6 +482,7 @@ impl KeyspaceProto {
             is_filling: shard.range.as_ref().is_some_and(|it| it.is_filling),
             generation: shard.generation,
         };
+
         KeyspaceProto {
             id: keyspace.id.0.into(),
             number: keyspace.number.into(),
@@ -519,6 +520,7 @@ impl KeyspaceProto {
             }),
             generation: shard.generation,
         };
+
         Some(KeyspaceEntry {
             id: keyspace_id(self.id)?,
             number: self.number.try_into().ok()?,

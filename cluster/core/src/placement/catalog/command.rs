@@ -162,6 +162,7 @@ impl Catalog {
                 }
             }
         }
+
         Ok(())
     }
 

@@ -121,6 +121,7 @@ fn new_entry(
 ) -> Result<KeyspaceEntry, MapError> {
     let id = map.catalog().last_id.0.checked_add(1);
     let id = id.ok_or_else(|| invalid("the cluster has used all of its 65535 keyspace ids"))?;
+
     let (replicas, shard_count) = match mode {
         Mode::Paxos | Mode::Raft => (VOTER_COUNT_WANTED as u8, PAXOS_SHARD_COUNT_DEFAULT),
         Mode::PrimaryReplica => {
@@ -129,6 +130,7 @@ fn new_entry(
         Mode::Local => (1, 0),
         Mode::MultiMaster => (VOTER_COUNT_WANTED as u8, MULTI_MASTER_SHARD_COUNT_DEFAULT),
     };
+
     let mut keyspace = KeyspaceEntry {
         id: KeyspaceId(id),
         number,
@@ -150,6 +152,7 @@ fn new_entry(
         split_size: 0,
         shards: Vec::new(),
     };
+
     let shard_count = match keyspace.partitioner {
         Partitioner::Slots => shard_count,
         Partitioner::Ring => RING_SHARD_COUNT_DEFAULT,
@@ -162,6 +165,7 @@ fn new_entry(
         let ranges = keyspace.shards.iter_mut().zip(options.initial_ranges());
         ranges.for_each(|(shard, range)| shard.range = Some(range));
     }
+
     keyspace.validate(map)?;
     Ok(keyspace)
 }
@@ -190,6 +194,7 @@ pub fn alter_among(
 ) -> Result<KeyspaceEntry, MapError> {
     check_options(map, old.mode, options)?;
     refuse_reset(options)?;
+
     let is_ordered = old.is_ordered || old.partitioner == Partitioner::Range;
     let fixed = [
         ("number", options.number.is_some_and(|number| number != old.number)),
@@ -203,12 +208,14 @@ pub fn alter_among(
             "the {what} of a keyspace cannot be changed: create another keyspace"
         )));
     }
+
     options.check_partitioner(old.mode, old.partitioner)?;
     if !options.split_at.is_empty() {
         return Err(invalid(
             "use `evenkeel keyspace split` to add a range to an existing keyspace",
         ));
     }
+
     let mut new = old.clone();
     new.when_full = options.when_full.unwrap_or(old.when_full);
     new.inherits_eviction &= options.when_full.is_none();
@@ -223,10 +230,12 @@ pub fn alter_among(
     }
     new.acks = options.acks.unwrap_or(old.acks);
     new.consistency = options.consistency.unwrap_or(old.consistency);
+
     if new.replicas != old.replicas {
         let layout = resized(map, &new, &mut Planner::new(map, is_eligible).or_any(|_| true));
         new.shards.iter_mut().zip(layout.replicas(map)).for_each(|(it, nodes)| it.replicas = nodes);
     }
+
     new.validate(map)?;
     Ok(new)
 }
@@ -353,11 +362,13 @@ pub(super) fn check_options(
     if let Some(count) = options.shards.filter(|count| !(1..=SHARD_COUNT_MAX).contains(count)) {
         return Err(invalid(format!("a keyspace has 1 to {SHARD_COUNT_MAX} shards, not {count}")));
     }
+
     let Some(replicas) = options.replicas else { return Ok(()) };
     let nodes = map.servers().count();
     if nodes < usize::from(replicas) {
         return Err(CatalogError::TooFewNodes { replicas, nodes }.into());
     }
+
     // With fewer voters, a node that loses its disk could be neither repaired nor replaced.
     let least = if mode.uses_consensus() { VOTER_COUNT_WANTED.min(nodes) } else { 1 };
     if !(least..=VOTER_COUNT_MAX).contains(&usize::from(replicas)) {

@@ -135,6 +135,7 @@ impl KeyspaceEntry {
         } else if catalog.version < VERSION_RANGES {
             return Err(CatalogError::VersionTooLow { needed: VERSION_RANGES }.into());
         }
+
         let others = catalog.keyspaces.iter().filter(|it| it.id != self.id);
         let total = others.chain([self]).flat_map(KeyspaceEntry::ranges).count();
         if RANGE_COUNT_MAX < self.shards.len() || RANGE_TOTAL_MAX < total {
@@ -144,6 +145,7 @@ impl KeyspaceEntry {
                 "the split size must be at least 1 KiB, or 0 for no splits by size",
             ));
         }
+
         for (shard, KeyRange { start, source, is_filling }) in self.ranges() {
             if SPLIT_KEY_SIZE_MAX < start.len() || start.is_empty() != (shard == 0) {
                 return Err(invalid(format!("a split key has 1 to {SPLIT_KEY_SIZE_MAX} bytes")));

@@ -19,10 +19,12 @@ impl Caller {
     ) -> impl Future<Output = Result<Vec<BatchResult>>> + Send {
         let reads_only = operations.iter().all(|it| matches!(it, BatchOperation::Get { .. }));
         let class = if reads_only { Class::Read } else { Class::Write };
+
         self.call(Operation { name: "txn", class }, async move |call| {
             check_txn_count(checks.len() + operations.len())?;
             let keyspace = call.keyspace(keyspace)?;
             let node = call.authorize(Access::Visible(keyspace))?;
+
             let conditions = checks.into_iter().map(|(key, condition)| {
                 call.admit_to_txn(keyspace, &BatchOperation::Get { key: key.clone() })?;
                 match condition {
@@ -34,9 +36,11 @@ impl Caller {
             });
             let conditions = conditions.collect::<Result<_>>()?;
             operations.iter().try_for_each(|it| call.admit_to_txn(keyspace, it))?;
+
             let size: usize = operations.iter().map(|it| call.result_size(keyspace, it)).sum();
             let mut reservation = call.reservation();
             reservation.grow(size.min(REPLY_SIZE_MAX)).await?;
+
             let commands = operations
                 .into_iter()
                 .map(BatchOperation::into_item_command)

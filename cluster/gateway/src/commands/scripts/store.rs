@@ -177,6 +177,7 @@ impl Bucket {
             script.is_shared = true;
             return Added::Changed;
         }
+
         let new = Script {
             digest: source.digest.clone(),
             text: source.text.clone(),
@@ -184,6 +185,7 @@ impl Bucket {
             is_of_reader: owner.is_reader,
             is_shared: false,
         };
+
         let limits = if owner.is_reader { READER_LIMITS } else { WRITER_LIMITS };
         let mut total_size = new.size();
         let mut user_size = new.size();
@@ -191,6 +193,7 @@ impl Bucket {
             total_size += script.size();
             user_size += if script.is_of(owner) { script.size() } else { 0 };
         }
+
         while limits.total_size_max < total_size || limits.user_size_max < user_size {
             let oldest = self.scripts.iter().position(|it| it.is_of(owner) && !it.is_shared);
             let Some(oldest) = oldest else { return Added::NoSpace };
@@ -198,6 +201,7 @@ impl Bucket {
             total_size -= evicted_size;
             user_size -= evicted_size;
         }
+
         self.scripts.push(new);
         Added::Changed
     }

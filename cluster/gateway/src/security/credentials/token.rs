@@ -213,6 +213,7 @@ fn read_claims(payload: &Value, options: &TokenOptions, signer: KeyHash) -> Resu
     if payload["iss"] != options.issuer {
         return Err(wrong("the token's issuer (`iss`) is not `auth.jwt.issuer`"));
     }
+
     // An access token of Amazon Cognito has no audience, and names its client instead.
     let is_cognito = payload["aud"].is_null() && payload["token_use"] == "access";
     let audiences = &payload[if is_cognito { "client_id" } else { "aud" }];
@@ -220,11 +221,13 @@ fn read_claims(payload: &Value, options: &TokenOptions, signer: KeyHash) -> Resu
     if !audiences.iter().any(|audience| *audience == options.audience) {
         return Err(wrong("the token's audience (`aud`) does not include `auth.jwt.audience`"));
     }
+
     // The conversion saturates.
     let time_ms = |name: &str| payload[name].as_f64().map(|seconds| (seconds * 1000.0) as u64);
     let expiry_ms = time_ms("exp").ok_or_else(|| wrong("the token has no expiry time (`exp`)"))?;
     let start_ms = if payload["nbf"].is_null() { Some(0) } else { time_ms("nbf") };
     let start_ms = start_ms.ok_or_else(|| wrong("the token's `nbf` is not a number"))?;
+
     let is_name = |name: &&str| {
         (1..=USER_SIZE_MAX).contains(&name.len())
             && !name.chars().any(|it| it.is_control() || it.is_whitespace())
@@ -236,6 +239,7 @@ fn read_claims(payload: &Value, options: &TokenOptions, signer: KeyHash) -> Resu
             options.user_claim
         ))
     })?;
+
     let mut roles: Vec<&str> = match claim(payload, &options.roles_claim) {
         _ if options.roles_claim.is_empty() => Vec::new(),
         None | Some(Value::Null) => Vec::new(),
@@ -250,6 +254,7 @@ fn read_claims(payload: &Value, options: &TokenOptions, signer: KeyHash) -> Resu
     roles.extend(mappings.flat_map(|mapping| &mapping.roles).map(String::as_str));
     roles.sort_unstable();
     roles.dedup();
+
     Ok(Claims {
         user: user.to_owned(),
         roles: roles.into_iter().map(str::to_owned).collect(),

@@ -114,6 +114,7 @@ fn read_jwk(jwk: &Value) -> Option<TokenKey> {
     let text = |name: &str| jwk[name].as_str();
     let bytes = |name: &str| URL_SAFE_NO_PAD.decode(text(name)?.trim_end_matches('=')).ok();
     let coordinate = |name: &str| bytes(name).filter(|it| it.len() == COORDINATE_SIZE);
+
     let (algorithm, key) = match (text("kty")?, text("crv")) {
         ("oct", _) => {
             let secret = bytes("k").filter(|it| SECRET_SIZE_MIN <= it.len())?;
@@ -134,6 +135,7 @@ fn read_jwk(jwk: &Value) -> Option<TokenKey> {
         ("OKP", Some("Ed25519")) => (Algorithm::EdDSA, DecodingKey::from_ed_der(&coordinate("x")?)),
         _ => return None,
     };
+
     let is_for_signatures = text("use").is_none_or(|it| it == "sig")
         && jwk["key_ops"].as_array().is_none_or(|all| all.iter().any(|it| it == "verify"));
     let is_for_algorithm = text("alg").is_none_or(|name| algorithm_named(name) == Some(algorithm));

@@ -167,6 +167,7 @@ impl LocalCache {
                     flash.keys_with_ranks(ranks.clone()).filter(|it| !copies.contains(&it.1)),
                 );
             });
+
             let unknown =
                 Vec::from_iter(on_disk.iter().map(|it| it.1).filter(|it| !known.contains_key(it)));
             // An unreadable key is being invalidated. Until then, a client might still read it.
@@ -181,6 +182,7 @@ impl LocalCache {
                 listed.sort_unstable_by(|a, b| (a.rank, &a.key).cmp(&(b.rank, &b.key)));
                 return listed;
             }
+
             for batch in unknown.chunks(READ_COUNT_MAX) {
                 let begin =
                     |stored: &StoredKey| self.disk_tier.begin_read(|flash| flash.read_key(*stored));

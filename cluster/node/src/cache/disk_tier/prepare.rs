@@ -151,6 +151,7 @@ impl LocalCache {
             if !intent.inspects || fetched.has(key, position) {
                 continue;
             }
+
             let watch = ChangeWatch::new(&self.disk_tier.changes, key);
             match self.store().peek_typed(slots::slot(key), key) {
                 None => fetches.extend(self.disk_tier.read(key).map(|read| {

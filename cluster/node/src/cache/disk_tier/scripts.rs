@@ -25,12 +25,14 @@ impl LocalCache {
         let mut intents = BTreeMap::new();
         let mut fetched = FetchedValues::default();
         let mut used_us = 0;
+
         while fetched.round_count < ROUND_COUNT_MAX && used_us < TIME_MAX_US {
             script::wait_for_turn().await;
             fetched = self.prepare(&intents, fetched).await?;
             if transaction.must_wait() {
                 continue;
             }
+
             let is_unread = |key: &[u8]| {
                 self.disk_tier.has(key)
                     && !intents.contains_key(key)
@@ -44,6 +46,7 @@ impl LocalCache {
                 let _turn = self.context.long_work().wait().await;
                 continue;
             };
+
             fetched.round_count += 1;
             used_us += now().0 - start_us;
             // The writes of an evaluation that lacked a value mean nothing.
@@ -54,6 +57,7 @@ impl LocalCache {
                 return Ok(reply);
             }
         }
+
         self.promote_unchanged(&fetched);
         Err(ErrorKind::FailedPrecondition.reply(format_args!(
             "the script exceeded its limit of {ROUND_COUNT_MAX} rounds or {} s of reads from the disk tier", TIME_MAX_US / 1_000_000

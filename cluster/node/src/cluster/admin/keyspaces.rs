@@ -30,6 +30,7 @@ impl Admin {
         change: &KeyspaceChange,
     ) -> Result<(), RequestError> {
         self.confirm_map().await?;
+
         match change {
             KeyspaceChange::Create { name, mode, options } => {
                 self.create_keyspace(name, *mode, options).await?;
@@ -65,6 +66,7 @@ impl Admin {
                     .await?;
             }
         }
+
         self.wait_for_spread().await;
         Ok(())
     }

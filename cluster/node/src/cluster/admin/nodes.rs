@@ -60,6 +60,7 @@ impl Admin {
         if !self.placement.map().expects(name) {
             self.placement.replica_named(name)?;
         }
+
         let removed = self.placement.map().node_named(name).map(|node| node.replica);
         let deadline_us = runtime::clock::monotonic_us() + COMMAND_TIMEOUT.as_micros() as u64;
         loop {
@@ -70,12 +71,14 @@ impl Admin {
                 self.check_removal(name).await?;
                 self.move_cache_shards(name, deadline_us).await?;
             }
+
             let command = MapCommand::Remove { at_epoch, name: name.to_owned() };
             let change = self.commit_map_command(&command, deadline_us).await?;
             let is_removed = {
                 let map = self.placement.map();
                 map.node_named(name).is_none() && !map.expects(name)
             };
+
             // If the node is already gone, an earlier attempt succeeded and its reply was lost.
             if matches!(change, MapChange::Applied(_)) || is_removed {
                 if let Some(removed) = removed {

@@ -109,12 +109,15 @@ pub(super) fn write_stream_end(
     let state = stream.state();
     let groups = stream.groups()?;
     let first = if stream.len() == 0 { Id::MIN } else { stream.id_at(0)? };
+
     writer.count(stream.len()).id(id(state.last_id)).id(id(first)).id(id(state.max_deleted_id));
     writer.number(state.added_count).count(groups.len());
+
     for group in &groups {
         let ranks = stream.pending_ranks(group, None, Id::MIN..=Id::MAX)?;
         let mut pending = stream.pending_at(group, ranks)?;
         let consumers = stream.consumers(group)?;
+
         writer
             .string(&group.name)
             .id(id(group.last_id))
@@ -123,6 +126,7 @@ pub(super) fn write_stream_end(
         for it in &pending {
             writer.raw_id(id(it.id)).time(Some(it.delivered_ms)).number(it.delivery_count);
         }
+
         pending.sort_by(|one, other| one.consumer.cmp(&other.consumer));
         writer.count(consumers.len());
         for consumer in consumers {

@@ -85,12 +85,14 @@ fn set_ex<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalR
     let options = Options::read(arguments, SET_OPTIONS)?;
     let pairs = items_at(arguments, options.end, 2)?;
     let mut hash = evaluation.open(key, Hash)?;
+
     let fields = || pairs.iter().step_by(2);
     if let Some(condition) = options.key_condition
         && (hash.unexpired_len()? == 0) != (condition == "nx")
     {
         return Ok(Reply::Integer(0));
     }
+
     let at_ms = options.at_ms("hsetex", arguments, now_ms)?;
     let mut old_times = Vec::new();
     if options.field_condition.is_some() || options.ttl == Some("keepttl") {
@@ -101,10 +103,12 @@ fn set_ex<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalR
     {
         return Ok(Reply::Integer(0));
     }
+
     if at_ms.is_some_and(|at_ms| at_ms <= now_ms) {
         hash.remove_all(fields())?;
         return evaluation.save(hash, &[Event::Hash("hexpired")]).map(|()| Reply::Integer(1));
     }
+
     let at = |index| pairs.get(index).unwrap_or_default();
     hash.put_all(pairs.count() / 2, |pair| (at(2 * pair), at(2 * pair + 1), 0.0))?;
     let mut events: Events = &[Event::Hash("hset")];

@@ -246,12 +246,14 @@ impl<'a> Search<'a> {
         let Some((shape, unit)) = self.area.filter(|_| set.len() != 0) else {
             return Ok(Vec::new());
         };
+
         let centre = match self.member {
             Some(name) => set.score(name)?.map(Point::of_score),
             None => self.point,
         };
         let centre =
             centre.ok_or_else(|| rejected("ERR could not decode requested zset member"))?;
+
         let bounds =
             each(shape.cover(centre).into_iter().flat_map(|it| [it.start, it.end]), |score| {
                 set.rank(score as f64, &[])
@@ -259,6 +261,7 @@ impl<'a> Search<'a> {
         let pages = bounds.as_chunks().0.iter().flat_map(|&[start, end]| {
             (start..end).step_by(PAGE_LEN).map(move |it| it..end.min(it + PAGE_LEN))
         });
+
         let mut found = Vec::new();
         let count = self.count.unwrap_or(usize::MAX);
         let needed = if self.takes_any { count } else { usize::MAX };
@@ -270,6 +273,7 @@ impl<'a> Search<'a> {
             found.extend(page.into_iter().filter_map(locate).take(needed - found.len()));
             Ok(())
         })?;
+
         if let Some(end) = self.order.or((count < needed).then_some(End::First)) {
             found.sort_by(|one, other| one.1.total_cmp(&other.1));
             found = end.order(found);

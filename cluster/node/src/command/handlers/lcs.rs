@@ -29,6 +29,7 @@ fn lcs<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalResu
     if keys.iter().any(|key| evaluation.lookup(key).is_some_and(|it| !it.is_string())) {
         return Err(rejected("ERR The specified keys must contain string values"));
     }
+
     let mut options = Vec::new();
     let mut len_min = 0;
     let mut at = 2;
@@ -39,11 +40,13 @@ fn lcs<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalResu
         }
         at += 1;
     }
+
     let [wants_len, wants_runs, has_lens] =
         ["len", "idx", "withmatchlen"].map(|it| options.contains(&it));
     if wants_len && wants_runs {
         return Err(rejected("ERR If you want both the length and indexes, please just use IDX."));
     }
+
     let strings = each(keys, |key| evaluation.open_string(key))?;
     let cell_count = strings[0].size() * strings[1].size();
     if CELL_COUNT_MAX < cell_count {
@@ -53,6 +56,7 @@ fn lcs<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalResu
     } else if !long_work::allows(cell_count) {
         return Err(rejected(long_work::STOPPED));
     }
+
     let strings = each(&strings, |it| it.all())?;
     let pairs = matching_positions(&strings[0], &strings[1]);
     let runs = pairs.chunk_by(|later, earlier| *later == earlier.map(|at| at + 1));
@@ -64,6 +68,7 @@ fn lcs<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalResu
             [0, 1].map(span).into_iter().chain(has_lens.then(|| count_reply(run.len()))).collect(),
         )
     });
+
     Ok(if wants_runs {
         Reply::Map(vec![
             (Reply::bulk("matches"), Reply::Array(runs.collect())),

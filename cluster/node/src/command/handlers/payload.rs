@@ -143,6 +143,7 @@ impl Decoded<'_> {
             | rdb::Element::Pending { delivery_count: count, .. } => count <= *counts.end(),
             _ => true,
         };
+
         self.count += 1;
         let Some((_, builder)) = &mut self.collection else {
             if let rdb::Element::Bytes(bytes) = element {
@@ -150,12 +151,14 @@ impl Decoded<'_> {
             }
             return Ok(());
         };
+
         let (cost, size_max) = match self.key {
             Some(_) => (PART_ELEMENT_COST, PARTS_SIZE_MAX),
             None => (ELEMENT_COST, DECODED_SIZE_MAX),
         };
         let size = element.size() + cost;
         self.size += size;
+
         if !is_valid || !builder.add_decoded(element, now_ms) {
             return Err(bad_data("the stream is inconsistent"));
         } else if size_max < self.size {

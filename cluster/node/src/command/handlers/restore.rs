@@ -284,6 +284,7 @@ fn restore_part<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) ->
     if keyword(arguments, 1, &[strings::TYPE_NAME]).is_ok() {
         return strings::restore_part(evaluation, arguments);
     }
+
     let has_ttls = keyword(arguments, 1, &[HASH_WITH_TTLS]).is_ok();
     let name = if has_ttls { "hash" } else { keyword(arguments, 1, &Kind::ALL.map(Kind::name))? };
     let kind = Kind::named(name).ok_or(CommandError::Syntax)?;
@@ -293,15 +294,18 @@ fn restore_part<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) ->
         (6..arguments.count()).step_by(1 + usize::from(has_pairs) + usize::from(has_ttls));
     let key = part.key;
     let end = part.offset + indexes.len() - usize::from(kind == Kind::Stream);
+
     if part.keeps_old_value(evaluation) {
         return Ok(Reply::Null);
     }
+
     let mut collection =
         if part.offset == 0 { evaluation.create(key, kind) } else { evaluation.open(key, kind)? };
     let old = Progress { len: collection.item_count(), expires_at_ms: collection.expires_at_ms };
     if let Some(result) = part.settle(evaluation, &old, end) {
         return result;
     }
+
     let elements = each(indexes.clone(), |at| {
         let second = if has_pairs { argument(arguments, at + 1)? } else { &[] };
         Ok(match kind {
@@ -318,6 +322,7 @@ fn restore_part<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) ->
         let times = each(indexes, |at| Ok(number(arguments, at + 2)? as u64))?;
         collection.edit_ttls(elements.iter().map(|it| it.0), |index, _| Edit::Put(times[index]))?;
     }
+
     if collection.item_count() != end && is_transfer_key(key) {
         return Err(bad_data("an element occurs twice"));
     }

@@ -30,6 +30,7 @@ pub(super) fn scan<'a>(
     let cursor = std::str::from_utf8(argument(arguments, 1)?).ok().and_then(|it| it.parse().ok());
     let cursor: u64 = cursor.ok_or_else(|| rejected("ERR invalid cursor"))?;
     let mut collection = evaluation.open(argument(arguments, 0)?, kind)?;
+
     let mut pattern = None;
     let mut count = 10;
     let mut has_values = true;
@@ -47,16 +48,19 @@ pub(super) fn scan<'a>(
         }
         at += 2;
     }
+
     let size = pattern.map_or(0, <[u8]>::len);
     if PATTERN_SIZE_MAX < size {
         return Err(CommandError::PatternSize { size }.into());
     }
+
     let count_max = (PAGE_SIZE_MAX / (collection.element_size_max() * (1 + size / 8) + 1))
         .clamp(1, PAGE_LEN_MAX);
     let (page, next) = match cursor == 0 && collection.len() <= WHOLE_LEN_MAX.min(count_max) {
         true => (collection.all()?, 0),
         false => collection.scan(cursor, count.min(count_max))?,
     };
+
     let filter = Filter::new(pattern, None);
     let shown = page.into_iter().filter(|it| filter.shows(&it.name)).flat_map(|it| match kind {
         Kind::Hash => [Some(it.name), has_values.then_some(it.value)],

@@ -136,6 +136,7 @@ fn range_count(arguments: List<'_>) -> Result<usize, CommandError> {
 fn set_id<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalResult<'a> {
     let smaller =
         |than| Err(rejected(format!("ERR The ID specified in XSETID is smaller than {than}")));
+
     let id = parse_id(argument(arguments, 1)?)?;
     let mut added_count = None;
     let mut max_deleted_id = Id::MIN;
@@ -150,6 +151,7 @@ fn set_id<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalR
             return smaller("the provided max_deleted_entry_id");
         }
     }
+
     let mut stream = evaluation.open(argument(arguments, 0)?, Stream)?;
     if !stream.key_exists {
         return Err(rejected("ERR no such key"));
@@ -162,6 +164,7 @@ fn set_id<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalR
             "ERR The entries_added specified in XSETID is smaller than the target stream length",
         ));
     }
+
     let state = stream.state_mut();
     (state.last_id, state.added_count) = (id, added_count.unwrap_or(state.added_count));
     if max_deleted_id != Id::MIN {

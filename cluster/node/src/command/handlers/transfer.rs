@@ -89,6 +89,7 @@ fn dump_page<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> Ev
     let number = |index| at_least(arguments, index, 0, "ERR invalid page");
     let start = number(1)?;
     let count = number(2)?;
+
     let Some(found) = evaluation.lookup(key) else { return Ok(Reply::Null) };
     let is_whole = |size: usize| start == 0 && size <= batch_limit(STRING_SIZE_MAX, "dump-size");
     let (writer, count, next) =
@@ -114,6 +115,7 @@ fn dump_page<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> Ev
                 elements_page(&mut collection, kind, start, count)?
             }
         };
+
     let Seen::Present { version, value, .. } = evaluation.view.get(key) else {
         unreachable!("the key's value was loaded");
     };

@@ -18,6 +18,7 @@ pub(super) fn run(command: &Invocation<'_>, call: &mut Call<'_>) -> Result<Reply
     let arguments = command.arguments.skip(1);
     let options =
         Options::parse(arguments, true).map_err(|error| Reply::error(error.to_string()))?;
+
     let [offset, count] = [options.limit.0, options.limit.1].map(|it| it.to_string().into_bytes());
     let direction: &[u8] = if options.is_descending { b"DESC" } else { b"ASC" };
     let read: [&[u8]; 8] = [b"SORT_RO", key, b"BY", b"", direction, b"LIMIT", &offset, &count];
@@ -25,6 +26,7 @@ pub(super) fn run(command: &Invocation<'_>, call: &mut Call<'_>) -> Result<Reply
         Reply::Array(names) => Vec::from_iter(names.into_iter().filter_map(bytes_of)),
         other => return Ok(other),
     };
+
     if !options.is_unsorted {
         let weighted = names
             .into_iter()
@@ -33,6 +35,7 @@ pub(super) fn run(command: &Invocation<'_>, call: &mut Call<'_>) -> Result<Reply
             options.order(weighted.collect::<Result<_, Reply>>()?, |it| (it.0.as_deref(), &it.1));
         names = sorted.map_err(Reply::error)?.into_iter().map(|it| it.1).collect();
     }
+
     let patterns = if options.gets.is_empty() { &[&b"#"[..]][..] } else { &options.gets };
     let mut values = Vec::new();
     if REPLY_SIZE_MAX / VALUE_FRAMING_SIZE < names.len() * patterns.len() {
@@ -46,11 +49,13 @@ pub(super) fn run(command: &Invocation<'_>, call: &mut Call<'_>) -> Result<Reply
     if REPLY_SIZE_MAX < values.iter().flatten().map(Bytes::len).sum() {
         return Err(reply_too_large());
     }
+
     let Some(target) = options.target else {
         return Ok(Reply::Array(
             values.into_iter().map(|it| it.map_or(Reply::Null, Reply::Bulk)).collect(),
         ));
     };
+
     values
         .iter()
         .flatten()

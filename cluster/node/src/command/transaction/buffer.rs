@@ -200,6 +200,7 @@ impl<'a> Buffer<'a> {
             effects.is_target |= command.is_write() && permissions.may_change();
             effects.is_used |= command.is_use();
         }
+
         let done = match command.evaluate(self, self.environment.now_ms) {
             Ok(done) => done,
             // Evaluation continues, so that most missing values are found now and read concurrently.
@@ -211,10 +212,12 @@ impl<'a> Buffer<'a> {
         if !long_work::allows(0) {
             return Err(Reply::error(long_work::STOPPED));
         }
+
         self.usage.add_elements_of(command, done.processed)?;
         if !done.writes.is_empty() {
             self.effects.may_add = self.usage.add_growth(command, &done);
         }
+
         let is_unread = self.environment.is_unread;
         let mut is_known = true;
         for (key, version) in &done.reads {
@@ -224,6 +227,7 @@ impl<'a> Buffer<'a> {
                 is_known &= *version != 0 || !is_unread(key);
             }
         }
+
         if self.environment.wants_changes {
             done.changes().for_each(|change| self.add_change(change));
         }

@@ -104,6 +104,7 @@ impl Evaluator<'_> {
         let is_read = |current: &Current| {
             current.kind != Kind::String && wanted.is_none_or(|kind| kind == current.kind)
         };
+
         let before = match (current.filter(is_read), plan.scope) {
             (Some(current), Scope::Length) => {
                 return Ok((Reply::Integer(self.versions.length(&current) as i64), None));
@@ -120,10 +121,12 @@ impl Evaluator<'_> {
             }
             _ => Rc::new(outline(self.key, &self.versions, self.now_ms)),
         };
+
         let view = KeyView { value: &before, ttls: self.ttls };
         let Ok(Done { reply, writes, .. }) = command.evaluate(&view, self.now_ms) else {
             unreachable!("the view has all values");
         };
+
         let is_written = match plan.effect {
             Effect::Replace => !writes.is_empty() || !is_deleted(&self.versions),
             Effect::Assign if PlantedBug::RepeatedAddIgnored.is_planted() => !writes.is_empty(),
@@ -133,6 +136,7 @@ impl Evaluator<'_> {
         if reply.is_error() || !is_written {
             return Ok((reply, None));
         }
+
         let mut after = DetachedValue::clone(&before);
         after.apply(writes);
         let mutation = match (plan.effect, after.entries().get(self.key)) {
@@ -168,6 +172,7 @@ impl Evaluator<'_> {
                 return Ok(reply);
             }
         };
+
         let first_name = edit.changes.first().map(|(name, _)| name.clone());
         let mut versions = self.versions.clone();
         versions.edit(edit, dot, timestamp, self.now_ms);
@@ -180,6 +185,7 @@ impl Evaluator<'_> {
         if size_max.max(self.versions.elements_size()) < versions.elements_size() {
             return Err(too_large(versions.elements_size(), size_max));
         }
+
         self.versions = versions;
         // The stored score is rounded to the unit of increments.
         if let (Reply::Double(_), Effect::Add, Some(name)) = (&reply, effect, first_name)

@@ -258,6 +258,7 @@ impl<'a, 'c> LockingAttempt<'a, 'c> {
             *self.routes.values().find(|it| it.primary.node == node).expect("it has a shard");
         let mut keys = &all.keys[..];
         let mut wanted = &all.wanted[..];
+
         while !keys.is_empty() || !wanted.is_empty() {
             let is_first = self.running.add(route);
             let locked = piece_of(keys, LOCKED_COUNT_MAX);
@@ -273,6 +274,7 @@ impl<'a, 'c> LockingAttempt<'a, 'c> {
                 !read.waits || self.running.routes().iter().all(|it| it.primary.node <= node),
                 "an attempt waits for locks only in ascending order of participants"
             );
+
             let values: Values = decode_reply(self.call(route, Action::Read(read)).await?)?;
             if values.states.keys.len() != locked.len() || wanted.len() < values.wanted.len() {
                 return Err(ErrorKind::InvalidPeerReply.error("the wrong number of keys").into());
@@ -281,6 +283,7 @@ impl<'a, 'c> LockingAttempt<'a, 'c> {
             if scaled(READ_SIZE_MAX) < self.value_bytes.own() {
                 return Err(reads_too_much(scaled(READ_SIZE_MAX)));
             }
+
             (keys, wanted) = (&keys[locked.len()..], &wanted[values.wanted.len()..]);
             replies.borrow_mut().push((node, locked, values));
         }

@@ -116,11 +116,13 @@ impl Coordinator for CacheCoordinator {
         let mut progress =
             Progress { keys: request.keys(), caller, deadline, lacks_primary: Cell::new(true) };
         let mut waits = false;
+
         while !progress.has_timed_out(&self.host) {
             self.check_not_stopping()?;
             let keyspace = self.host.keyspace(id).ok_or_else(dropped)?;
             let running = Rc::new(Running { id: runtime::random_u64(), ..Running::default() });
             self.running.borrow_mut().insert(running.id, Rc::clone(&running));
+
             let mut attempt = LockingAttempt::new(self, &keyspace, &running, &mut progress);
             let result =
                 Box::pin(self.try_transaction(&keyspace, request, &mut attempt, waits)).await;
@@ -140,6 +142,7 @@ impl Coordinator for CacheCoordinator {
                     failure
                 }
             };
+
             drop(runtime::spawn(Rc::clone(self).finish(running, false)));
             match failure {
                 Failure::Error(error) => return Err(error),

@@ -296,6 +296,7 @@ impl Participant {
             own.recipient.is_none() || own.state == State::Committed,
             "a committed transaction keeps its outcome"
         );
+
         if !own.is_open() {
             self.finish_parts(keyspace, &mut own);
         }
@@ -310,11 +311,13 @@ impl Participant {
             }
             return;
         }
+
         assert!(
             own.state == State::Aborted
                 || own.keys.iter().all(|key| keyspace.locks().holder(*key) == Some(id)),
             "a transaction holds its locks until it commits"
         );
+
         if keyspace.locks().unlock(&own.keys, id) {
             self.host.wakeup.wake();
         }

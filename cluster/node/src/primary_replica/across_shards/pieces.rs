@@ -39,6 +39,7 @@ impl Pieces {
         let mut writes = Vec::from_iter(effects.writes());
         // The order of the commands decides which keys are evicted.
         writes.sort_by_cached_key(|write| effects.keys[write.key()].position);
+
         for write in writes {
             let place = place_of(write.key());
             if let Some(id) =
@@ -49,6 +50,7 @@ impl Pieces {
             }
             pieces.add_write(place, write);
         }
+
         for update in effects.take_table_writes() {
             if let Some(place) =
                 hidden_keys::decode_table_chunk(&update.key).and_then(|(id, _)| tables.get(&id))
@@ -56,6 +58,7 @@ impl Pieces {
                 pieces.add_write(*place, Write::of(update, Bytes::copy_from_slice));
             }
         }
+
         for (key, it) in &effects.keys {
             // An absent key has this type too. A string may have a lease, which ends.
             if it.is_target
@@ -65,6 +68,7 @@ impl Pieces {
                 pieces.part(place_of(key), key.len()).absent.push(key.clone());
             }
         }
+
         for change in effects.changes.drain(..) {
             let place = change.key.as_deref().map(&place_of).or(pieces.written().next());
             if let Some(place) = place {

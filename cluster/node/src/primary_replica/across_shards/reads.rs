@@ -37,6 +37,7 @@ impl Participant {
     ) -> Result<Reply, NotExecuted> {
         let ids = Vec::from_iter(read.keys.iter().map(|key| KeyId::of(key)));
         let now = now();
+
         let is_taken = |key: &&KeyId| match read.has_priority {
             true => keyspace.locks().holder(**key).is_some_and(|holder| holder != own.id),
             false => keyspace.locks().blocks_id(**key),
@@ -44,11 +45,13 @@ impl Participant {
         if let Some(key) = ids.iter().find(is_taken) {
             return if read.waits { Err(NotExecuted::Locked(*key)) } else { Ok(conflict()) };
         }
+
         let cache = keyspace.cache();
         let wall_ms = self.host.context.wall_ms();
         let mut early =
             Early { budget: batch_limit(EARLY_BYTES_MAX, "early-reads"), chunks: Vec::new() };
         let mut keys = Vec::with_capacity(ids.len());
+
         for key in &read.keys {
             let slot = slots::slot(key);
             let shard = keyspace.shard_of(slot);
@@ -67,9 +70,11 @@ impl Participant {
             keys.push(KeyState { token, ..early.state_of(&cache.store(), slot, key) });
             self.host.report_read(keyspace, &serving, slot, key);
         }
+
         keyspace.locks().lock(&ids, own.id);
         own.keys.extend(ids);
         let Some(wanted) = values_of(&cache.store(), &read.wanted) else { return Ok(conflict()) };
+
         let time_us = self.host.context.script_clock().next_us(wall_ms);
         let states = KeyStates { keys, wall_ms, time_us, ..KeyStates::default() };
         Ok(encode_reply(&Values { states, wanted, early: early.chunks }))

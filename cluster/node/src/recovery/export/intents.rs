@@ -33,6 +33,7 @@ impl Decisions {
             (report.is_only_voter() && !report.is_incomplete && !report.is_rebuilt)
                 .then_some(group),
         );
+
         let mut writes = BTreeMap::<&Bytes, &KeyWrite>::new();
         for (id, intent) in
             state.intents().iter().filter(|(_, it)| it.all_writes().next().is_some())
@@ -45,6 +46,7 @@ impl Decisions {
                 report.undecided_keys.truncate(NAMED_KEY_COUNT_MAX);
             }
         }
+
         keys.retain(|it| !writes.contains_key(&it.key));
         let mut parts = Vec::new();
         for &KeyWrite { ref key, ref value, expires_at_ms, value_type } in writes.into_values() {

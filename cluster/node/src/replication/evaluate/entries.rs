@@ -202,6 +202,7 @@ impl Evaluated {
         let is_final = !request.is_retry; // An earlier attempt may be applied first.
         let mut context = self.context(group, now_ms);
         let mut conditions = Vec::new();
+
         if !leading.is_empty() || !self.proposed.is_empty() {
             Probe::LeadingEntries.reach();
             let first_keys = leading.iter().map(|it| it.writes[0].key().clone());
@@ -214,6 +215,7 @@ impl Evaluated {
             );
             context.conditions = Conditions::Borrowed(&conditions);
         }
+
         let encoded = reply::encode_shared(&self.reply);
         let record = self.record.as_ref().map(prost::Message::encode_to_vec);
         context.request_id = request.request_id.unwrap_or_default();
@@ -222,6 +224,7 @@ impl Evaluated {
             .as_deref()
             .map(Attachment::Bounds)
             .or(record.as_deref().map(Attachment::Record));
+
         let with_reply = |reply| encode(&WriteContext { reply, ..context.clone() }, &self.writes);
         let is_long = SAVED_REPLY_SIZE_MAX < encoded.len();
         let is_pop = || self.may_pop && !self.writes.is_empty() && request.task.has_pop();
@@ -230,6 +233,7 @@ impl Evaluated {
             false => PlantedBug::LongReplyNotSaved.is_planted(),
         };
         let is_saved = !is_long || request.is_run || !is_left_out();
+
         let (payload, reply) = match is_saved.then(|| with_reply(&encoded)) {
             Some(Ok(payload)) => (payload, None),
             Some(Err(refusal)) if request.is_run || is_pop() => return Err(refusal),
@@ -237,6 +241,7 @@ impl Evaluated {
             // the write was applied.
             _ => (with_reply(&[])?, Some(encoded.clone())),
         };
+
         let last =
             Proposal { payload, writes: &self.writes, changes: &self.changes, reply, is_final };
         Ok(Entries { leading, saves_long_reply: is_long && last.reply.is_none(), last })

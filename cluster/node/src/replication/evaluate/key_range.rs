@@ -80,6 +80,7 @@ impl Draft<'_> {
         let Some(Bounds { mut held, mut writable }) = self.bounds.clone() else {
             return Ok(ErrorKind::Rejected.reply("the shard is not a key range"));
         };
+
         match task {
             RangeTask::Read { interval, is_reverse, command } => {
                 let stop = if *is_reverse { &held.start } else { &held.end };
@@ -149,6 +150,7 @@ impl Draft<'_> {
                 return Ok(Reply::OK);
             }
         }
+
         self.new_bounds = Some(Bounds { held, writable }.encode());
         Ok(Reply::OK)
     }

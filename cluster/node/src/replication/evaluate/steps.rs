@@ -44,6 +44,7 @@ impl Draft<'_> {
         if let Some(Action::Prepare(part) | Action::Decide(part)) = &step.action {
             self.script_clock.observe(part.time_us);
         }
+
         Ok(match &step.action {
             Some(Action::Read(read)) => encode_reply(&self.read_keys(group, id, read, view)?),
             Some(Action::Prepare(part) | Action::Decide(part))
@@ -109,6 +110,7 @@ impl Draft<'_> {
     ) -> Result<KeyStates, Missing> {
         let mut budget = read.value_bytes_max as usize;
         let mut missing = Vec::new();
+
         let state_of = |key: &Bytes| {
             let (seen, value_type) = view.get_typed(key);
             let token = self.token(group, key, view);
@@ -136,6 +138,7 @@ impl Draft<'_> {
             }
             state
         };
+
         ProtocolEvent::KeysRead { id, keys: &read.keys, index: group.machine.applied }.emit();
         let states = KeyStates {
             keys: read.keys.iter().map(state_of).collect(),

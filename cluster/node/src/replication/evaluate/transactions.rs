@@ -36,6 +36,7 @@ impl Draft<'_> {
     ) -> Result<Reply, Missing> {
         let watches = transaction.watches.iter();
         let salt = self.token_salt(group);
+
         // `count` visits every key, so that all spilled ones are reloaded in one batch.
         if watches.clone().filter(|(key, token)| self.token(group, key, view) != *token).count()
             != 0
@@ -43,6 +44,7 @@ impl Draft<'_> {
             return Ok(Reply::NullArray);
         }
         self.conditions.extend(watches.rev().map(|(key, token)| (key.clone(), token ^ salt)));
+
         let mapping = self.time_mapping;
         let only_reads = transaction.only_reads();
         // The shards of a keyspace share a store, so the view itself accepts any key.
@@ -53,6 +55,7 @@ impl Draft<'_> {
         let time_ms = || view.scan_time_ms(&(0..SLOT_COUNT));
         let keys = ShardKeys::new(self.store, Some(group.proposals.overlay()), &time_ms);
         let has_all_keys = self.bounds.is_none() && self.slots == (0..SLOT_COUNT) && !only_reads;
+
         let environment = Environment {
             view: &mapping.view(view),
             destination: Destination::Log,
@@ -64,11 +67,13 @@ impl Draft<'_> {
             now_ms: mapping.wall_ms(),
             time_us: &|| self.script_clock.next_us(mapping.wall_ms()),
         };
+
         let (mut reply, effects) = transaction.evaluate(&environment);
         keys.check()?;
         if !effects.missing.is_empty() && !PlantedBug::ColdValueTreatedAsAbsent.is_planted() {
             return self.fetch_or_refuse(effects.missing);
         }
+
         if let Some(targets) = &mut self.targets {
             targets.extend(effects.targets().map(Bytes::copy_from_slice));
         }

@@ -66,6 +66,7 @@ impl ValueFetcher {
             // Shutdown cancels reads, so the failure does not imply corruption.
             return PeerValue::Inconclusive;
         }
+
         let Lost { slot, version, home: pointer, .. } = &lost;
         let key = &lost.key;
         let current = match self.storage.store_of(number).peek_unspilled(*slot, key) {
@@ -75,6 +76,7 @@ impl ValueFetcher {
             },
             Some(_) | None => (!self.is_unreferenced(number, &lost)).then_some(*pointer),
         };
+
         if current != Some(*pointer) {
             // The index no longer points at that location, so the read may have failed only because
             // its segment was released.
@@ -89,10 +91,12 @@ impl ValueFetcher {
                 return PeerValue::Inconclusive;
             }
         }
+
         Probe::DamagedValueRead.reach();
         count(&self.damaged_reads);
         self.observe_corruption(number);
         self.storage.damage().suspect(pointer.0.segment);
+
         let answer = self.query_replicas(number, &lost).await;
         if let PeerValue::Value(value) = &answer
             && !self.storage.is_checkpointing()
@@ -159,6 +163,7 @@ impl ValueFetcher {
         if applied.0 < *version && !planted(Bug::AnotherVersionGiven) {
             return Some(Attempt::Unserved(Unserved::Busy)); // Not applied here yet.
         }
+
         let store = self.storage.store_of(number);
         if store.may_be_spilled(slot, key) {
             let (sender, receiver) = oneshot::channel();
@@ -170,6 +175,7 @@ impl ValueFetcher {
             )));
             return Some(Attempt::AwaitingDisk(receiver));
         }
+
         let found = store.peek(slot, key);
         let has_version =
             |found: &Found<'_>| found.version == *version || planted(Bug::AnotherVersionGiven);
@@ -177,12 +183,14 @@ impl ValueFetcher {
             // The key has changed since, so this replica knows nothing about that version.
             return Some(Attempt::Unserved(Unserved::Busy));
         };
+
         let (location, index) = match found.value {
             Value::Memory(value) => {
                 return Some(Attempt::Answered(Reply::Bulk(Bytes::copy_from_slice(value))));
             }
             Value::Log(location, index) => (location, index),
         };
+
         let (sender, receiver) = oneshot::channel();
         let this = Rc::clone(self);
         drop(runtime::spawn(async move {

@@ -152,6 +152,7 @@ impl Groups {
         let entry = group.core.entry(index).expect("the core retains unapplied entries");
         let payload = entry::encode(&entry.payload);
         group.machine.term = term_of(entry.ballot);
+
         if let Payload::Configuration(voters) = &entry.payload {
             let voters = voters.clone();
             observe(self.context.replica(), group.number, || Fact::Voters { slot: index, voters });
@@ -159,6 +160,7 @@ impl Groups {
             // which may be gone permanently.
             self.append_commit(group, index);
         }
+
         let location =
             group.unapplied.remove(index).expect("an entry is appended before it is applied");
         let retain_from = group
@@ -173,6 +175,7 @@ impl Groups {
             retain_from,
         );
         group.entry_locations.record_term(index, group.machine.term);
+
         group.copy_on_write(&payload, &self.storage.store_of(group.number));
         let batch =
             Batch::decode(&payload).expect("entries are validated before they are appended");
@@ -180,6 +183,7 @@ impl Groups {
             (self.feed.is_wanted() && group.is_leader()).then(|| self.deadlines_of(group, &batch));
         let awaited = (self.feed.has_blocked_clients() && group.is_leader())
             .then(|| self.awaited_keys(group, &batch));
+
         let outcome = group.machine.apply_decoded(
             index,
             (&payload, &batch),
@@ -187,12 +191,14 @@ impl Groups {
             &mut self.storage.store_of_mut(group.number),
         );
         self.observe_applied(group, &payload, &batch);
+
         let outcome = match outcome {
             Outcome::Placement(command) => {
                 Outcome::Applied(reply::encode(&self.placement.apply_command(&command)).into())
             }
             outcome => outcome,
         };
+
         let waiter = group.proposals.remove(index, &batch);
         awaited
             .into_iter()
@@ -211,11 +217,13 @@ impl Groups {
         let replica = self.context.replica();
         let machine = &group.machine;
         let index = group.machine.applied;
+
         observe(replica, group.number, || Fact::Chosen { slot: index, digest: digest(0, payload) });
         observe(replica, group.number, || Fact::Applied { slot: index, state: machine.digest });
         if !has_listener() {
             return;
         }
+
         let write = match context(batch.context()) {
             Some(Context::Write(write)) if machine.last_write_index == index.0 => Some(write),
             _ => None,
@@ -225,6 +233,7 @@ impl Groups {
         // Each of the first entries is checked, so that a failure shrinks to a few requests.
         let is_sampled =
             index.0 < ROUND_TRIP_INTERVAL || index.0.is_multiple_of(ROUND_TRIP_INTERVAL);
+
         let entry = AppliedEntry {
             group: group.number,
             index,

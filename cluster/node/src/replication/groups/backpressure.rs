@@ -88,6 +88,7 @@ impl Groups {
         if self.storage.engine().free_space() == u64::MAX {
             return; // No limit is known.
         }
+
         let segment = self.storage.engine().segment_size();
         let mut headroom = self.quota.headroom().to_move;
         if headroom < compaction::HEADROOM_DELETE_SEGMENTS * segment {
@@ -101,6 +102,7 @@ impl Groups {
         if headroom < compaction::HEADROOM_DELETE_SEGMENTS * segment {
             return payloads.clear(); // The device is full, so no space could be granted.
         }
+
         // An entry takes up to twice its size now, and as much again is reserved for appending it
         // again at the next checkpoint.
         let mut left = (headroom - compaction::HEADROOM_DELETE_SEGMENTS * segment) / 4;

@@ -268,6 +268,7 @@ impl Groups {
             let flush_us = now.since(first.since.max(previous_end)).0;
             self.metrics.borrow_mut().flush_latency.record(1, flush_us);
         }
+
         while let Some(done) = self.next_flushed(sequence) {
             let commit_us = now.since(done.since).0;
             self.commit_us.borrow_mut().record(commit_us);
@@ -280,6 +281,7 @@ impl Groups {
                 flushed.push(done.group);
             }
         }
+
         flushed.sort_unstable();
         flushed.dedup();
         for number in flushed.drain(..) {
@@ -290,6 +292,7 @@ impl Groups {
                     group.held_messages.pop_front().expect("the queue is not empty");
                 self.peers.consensus(to, number, message, terms);
             }
+
             if !self.context.is_closing() {
                 // Skipped during shutdown, because the step may append to the closing log.
                 self.step_group(&mut group, Input::Persisted(token));
@@ -323,6 +326,7 @@ impl Groups {
         inputs: &mut VecDeque<Input>,
     ) {
         ProtocolEvent::Effect { group: group.number, core: &group.core, effect: &effect }.emit();
+
         match effect {
             Effect::Persist { token, hard_state, entries, commit } => {
                 let is_reappend =
@@ -375,6 +379,7 @@ impl Groups {
         let mut facts = self.unflushed_facts.borrow_mut();
         let facts_before = facts.len();
         let mut sequence = None;
+
         if let Some(hard_state) = hard_state {
             let payload = MetaRecord::Promised(hard_state.promised).encode();
             let record = to_log_record(group.number, commit, &payload);
@@ -383,6 +388,7 @@ impl Groups {
                 facts.push_back(Fact::PromiseDurable(hard_state.promised));
             }
         }
+
         for entry in entries {
             let payload = entry::encode(&entry.payload);
             let record = Record {
@@ -408,6 +414,7 @@ impl Groups {
                 });
             }
         }
+
         let sequence = sequence.expect("a `Persist` effect has at least one record");
         let group = group.number;
         let fact_count = facts.len() - facts_before;
@@ -423,6 +430,7 @@ impl Groups {
             Role::Leader => self.metrics.borrow_mut().elections_won += 1,
             Role::Follower { .. } => (),
         }
+
         group.role = role;
         if role == Role::Leader {
             let status = group.core.status();
@@ -433,6 +441,7 @@ impl Groups {
             });
             self.elected.notify_waiters();
         }
+
         count(&self.role_changes);
         match role {
             Role::Follower { leader: Some(leader) } => {
@@ -441,6 +450,7 @@ impl Groups {
             Role::Leader => self.forwarder.leader_changed(group.number, self.context.replica()),
             Role::Follower { leader: None } | Role::Candidate => (),
         }
+
         if was_leader && !group.is_leader() {
             group.abandon_requests();
         }
@@ -451,6 +461,7 @@ impl Groups {
             tracing::debug!(name: "leadership", group = group.number, leads = !was_leader, "leadership changed");
             count(&self.leader_changes);
         }
+
         observe(self.context.replica(), group.number, || Fact::Role {
             role,
             ballot: group.core.promised(),

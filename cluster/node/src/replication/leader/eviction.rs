@@ -73,6 +73,7 @@ impl Leader {
         let bounds = group.bounds(&self.context);
         let needs_ttl =
             self.context.settings().of(keyspace_of(group.number)).eviction.spares_keys();
+
         let mut victims = Vec::new();
         let mut spilled = Vec::new();
         for victim in &request.victims {
@@ -95,11 +96,13 @@ impl Leader {
                 spilled.push(key.clone());
                 continue;
             }
+
             let Some(found) = store.peek(slot, key) else { continue };
             if found.version == victim.version && (found.expires_at_ms != 0 || !needs_ttl) {
                 victims.push((victim, found.expires_at_ms));
             }
         }
+
         if spilled.is_empty() { Ok(victims) } else { Err(Missing::KeysOnly(spilled)) }
     }
 

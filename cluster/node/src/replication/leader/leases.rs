@@ -41,6 +41,7 @@ impl Leader {
                 attempt => attempt,
             };
         }
+
         let outcome = evaluated.reply.clone();
         let attempt = conclude(group, evaluated);
         // Otherwise the command has failed, or is evaluated again. A large fill continues after a barrier.
@@ -49,6 +50,7 @@ impl Leader {
             Attempt::Proposed { .. } | Attempt::AwaitingBarrier(_) => true,
             _ => false,
         };
+
         match (outcome, command.is_write()) {
             _ if !is_decided => (),
             (Reply::Integer(1), is_fill) => {

@@ -39,6 +39,7 @@ impl Leader {
         let Some(AllKeys::KeyRange(range)) = command.borrowed().over_all_keys() else {
             return Attempt::Answered(Reply::error("ERR malformed range request from a peer"));
         };
+
         if let Some(wait) = group.wait_for_intents() {
             return Attempt::AwaitingBarrier(wait);
         }
@@ -48,9 +49,11 @@ impl Leader {
             }
             self.observe_lease(group);
         }
+
         let Some(time_ms) = self.time_for_range(group, since_ms) else {
             return self.propose_time_advance(group, group.time_ms());
         };
+
         let shards = self.context.shards(keyspace_of(group.number));
         let mut times = BTreeMap::from([(group.number, time_ms)]);
         for number in groups.iter().filter(|number| **number != group.number) {
@@ -64,6 +67,7 @@ impl Leader {
                 times.insert(*number, time_ms);
             }
         }
+
         let store = self.storage.store_of(group.number);
         if !store.is_ordered() {
             return Attempt::Answered(no_ordered_index_error(
@@ -71,6 +75,7 @@ impl Leader {
                 &self.context.config().name,
             ));
         }
+
         let time_of = |slot| times.get(&shards.group_of(slot)).copied();
         match read_range(&store, &range, SCAN_KEY_COUNT_MAX, fetched, time_of) {
             Err(missing) => Attempt::Fetch(missing),

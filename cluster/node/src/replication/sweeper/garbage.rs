@@ -190,12 +190,14 @@ impl Collector {
             .with_chunking(chunking);
         let mut evaluation = Evaluation::new(&view, group.time_ms());
         let mut next = None;
+
         let result = evaluation.open(&self.root, Kind::SortedSet).and_then(|mut set| {
             if set.has_stale_members() {
                 next = Some(set.purge(cursor)?);
             }
             evaluation.save(set, &[]).map(|()| Reply::OK)
         });
+
         let mut work = Work::default();
         let keep = Bytes::copy_from_slice;
         match evaluation.finish(result) {

@@ -48,10 +48,12 @@ impl Conditional {
         else {
             return Ok(None);
         };
+
         let has_pages = owned.borrowed().has(COMBINES) && context.supports(Feature::StringPages);
         let folding =
             owned.borrowed().folding().filter(|_| context.supports(Feature::Folds) && !has_pages);
         let Some(folding) = folding else { return Ok(None) };
+
         let (head, sources) = owned.arguments().split_at(folding.first_source);
         // The command reads its destination itself.
         let destination = head.last().filter(|_| owned.borrowed().is_write());
@@ -62,6 +64,7 @@ impl Conditional {
         if size < SOURCE_BYTES_MIN && !buggify_at(BuggifyPoint::KeyByKey, "fold") {
             return Ok(None);
         }
+
         let mut arguments = Vec::from_iter(head.iter().chain(kept).cloned());
         for window in folds.chunks(CONCURRENT_COUNT_MAX) {
             let read = |fold: &Fold<'_>| {
@@ -79,6 +82,7 @@ impl Conditional {
                 arguments.extend(stays.iter().map(|key| Bytes::copy_from_slice(key)));
             }
         }
+
         let command = OwnedInvocation::parse(arguments)?;
         Ok(Some(Conditional {
             transaction: Transaction::of(vec![Statement::Command(command)]),

@@ -124,6 +124,7 @@ async fn run_batch<C: Coordinator>(coordinator: Rc<C>, keyspace: C::Keyspace, ba
         let may_write =
             |it: &&Transaction| it.has_scripts() || it.commands().any(|it| it.is_write());
         let writers = batch.iter().map(|it| &it.request.transaction).filter(may_write);
+
         let reads = Rc::new(PartIntervals::default());
         let starts = Vec::from_iter(batch.iter().map(|it| it.caller.order.tick()));
         let submission = Submission {
@@ -132,6 +133,7 @@ async fn run_batch<C: Coordinator>(coordinator: Rc<C>, keyspace: C::Keyspace, ba
             deadline: first.deadline,
             commit_count: writers.count() as u64,
         };
+
         match coordinator.commit(keyspace, submission).await {
             Ok((Reply::Array(replies), _)) => {
                 coordinator.queues().record_reads(&batch, &starts, &reads.borrow());
@@ -149,6 +151,7 @@ async fn run_batch<C: Coordinator>(coordinator: Rc<C>, keyspace: C::Keyspace, ba
             _ => (),
         }
     }
+
     let alone =
         batch.into_iter().map(async |Member { request, caller, deadline, result, .. }| {
             let submission =

@@ -39,11 +39,13 @@ impl Router {
         if self.context.config().mode == ClusterMode::Redirect {
             return None;
         }
+
         let mut groups = keys.iter().map(|key| self.group_of_key(shards, slots::slot(key), key));
         let first = groups.next();
         if groups.all(|group| Some(group) == first) {
             return None; // One leader reads all keys atomically and checks the size itself.
         }
+
         let size = |key| {
             self.reply_sizes.value_size(Route::Consensus(shards), key).unwrap_or(VALUE_SIZE_ASSUMED)
         };
@@ -51,6 +53,7 @@ impl Router {
         if sizes.iter().sum::<usize>() <= REPLY_SIZE_MAX {
             return None;
         }
+
         let keys: Vec<(Bytes, usize)> =
             keys.iter().map(Bytes::copy_from_slice).zip(sizes).collect();
         // The batches record no read intervals, so the command cannot be ordered against concurrent
@@ -59,6 +62,7 @@ impl Router {
         let entry = order.enter(Kind::Exclusive, Slots::None);
         // The whole command holds the connection's permit.
         let caller = Caller::new(&order.nested(Nesting::Innermost));
+
         Some(Execution::Pending(Box::pin(async move {
             let _permit = entry.permit().await;
             let all = || keys.iter().map(|(key, _)| key.clone()).collect();

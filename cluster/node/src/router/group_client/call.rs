@@ -310,6 +310,7 @@ impl GroupCall {
         self.attempt_count += 1;
         self.kept_reply = None;
         self.request.is_retry = self.is_write && self.may_be_logged;
+
         let (attempt, read_versions) = self.pending_attempt.take().unwrap_or_else(|| {
             let attempt = self.attempt();
             let read_versions = self.client.local.read_set(&self.request, &attempt);
@@ -320,11 +321,13 @@ impl GroupCall {
         if matches!(attempt, Attempt::Proposed { is_final: true, .. }) {
             self.position.set_logged(true);
         }
+
         let result = {
             let leading = pin!(self.client.local.lead(&self.request, attempt));
             let result = self.timeouts().wait(*deadline, || self.outlook(), leading).await;
             result.unwrap_or(Err(Unserved::OutcomeUnknown))
         };
+
         match result {
             Ok(_) if self.is_write => (),
             Ok(_) if !self.client.local.has_changed_since(&self.request, &read_versions) => (),
@@ -549,11 +552,13 @@ impl ShardCall for GroupCall {
         if self.request.group != PLACEMENT_GROUP {
             self.client.forwarded.update(|count| count + self.request.command_count());
         }
+
         self.position.restart_interval(); // The local attempt may have taken a while to fail.
         let forwarded = {
             let sending = self.client.forwarder.forward_in_order(leader, &self.request, u64::MAX);
             self.timeouts().wait(*deadline, || self.outlook(), pin!(sending)).await
         };
+
         let answer = match forwarded.unwrap_or((ForwardResult::Lost, false)) {
             (ForwardResult::Reply(_), _)
                 if buggify_sometimes(BuggifyPoint::AnswerLost, "answer-lost") =>
@@ -573,12 +578,14 @@ impl ShardCall for GroupCall {
                 answer
             }
         };
+
         let served_by = matches!(answer, ForwardResult::Reply(_)).then_some(leader);
         if served_by.is_some() {
             let now_us = runtime::clock::monotonic_us();
             self.position.callers().for_each(|caller| caller.order.record_remote_reply(now_us));
         }
         self.client.client_sessions.borrow_mut().get_mut(self.request.group).leader = served_by;
+
         // Only these two replies guarantee that the other node did not log the request.
         let had_no_effect =
             matches!(answer, ForwardResult::Unserved(Unserved::NotLeader(_) | Unserved::NoSession));

@@ -23,12 +23,14 @@ impl SnapshotReceiver {
         if self.context.is_closing() || self.is_in_use(number) {
             return false;
         }
+
         let (sequence, machine, recovered) = {
             let mut group = self.groups.get_mut(number);
             let status = group.core().status();
             if commit < status.last || group.is_leader() {
                 return false; // A quorum may depend on the entries that it has accepted since.
             }
+
             group.begin_install();
             let discarded_upto = commit.max(group.machine().discarded_upto);
             let machine = StateMachine { discarded_upto, ..StateMachine::default() };
@@ -36,6 +38,7 @@ impl SnapshotReceiver {
             let voters = group.core().configuration_at(group.machine().applied).cloned();
             let promised = status.promised;
             let configuration = voters.unwrap_or(status.configuration);
+
             let state = MetaRecord::Snapshot {
                 id: 0,
                 promised,
@@ -49,17 +52,20 @@ impl SnapshotReceiver {
                 entries: Vec::new(),
                 commit: LogIndex(0),
             };
+
             Probe::ReplicaDiscarded.reach();
             // Tell the observer before the append: from here on, a restart may find no data.
             observe(self.context.replica(), number, || Fact::DataDiscarded);
             (state.append(&self.storage, number), machine, recovered)
         };
+
         self.storage.wait_durable(sequence).await;
         // Tell it again, because earlier accepts may have been reported durable during the flush.
         observe(self.context.replica(), number, || Fact::DataDiscarded);
         if self.clear_shard(number).await.is_none() {
             return false;
         }
+
         let voters = recovered.snapshot.configuration.clone();
         let core =
             build_core(number, &self.context, voters, runtime::random_u64(), Some((recovered, 0)));

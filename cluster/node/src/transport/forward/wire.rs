@@ -89,8 +89,10 @@ pub(super) fn encode_request(id: u64, request: &Request, map_epoch: u64) -> Forw
         acknowledged_below: request_id.acknowledged_below,
         ..Forward::default()
     };
+
     let to_wire =
         |command: &OwnedInvocation| ForwardedCommand { arguments: command.arguments().to_vec() };
+
     match &request.task {
         Task::Command(command) => {
             forward.commands = vec![to_wire(command)];
@@ -146,6 +148,7 @@ pub(super) fn encode_request(id: u64, request: &Request, map_epoch: u64) -> Forw
             forward.value_of = Some(Watch { key: key.clone(), version: *version });
         }
     }
+
     forward
 }
 
@@ -160,11 +163,13 @@ pub(crate) fn decode_request(forward: Forward) -> Option<Request> {
         sequence: forward.sequence,
         acknowledged_below: forward.acknowledged_below,
     });
+
     let mut commands = forward.commands.into_iter().map(|command| command.arguments);
     let quiet_ms =
         forward.range_of.strip_prefix(&QUIET).and_then(<[u32]>::first).map_or(0, |it| *it);
     let is_batch = forward.range_of == BATCH;
     let is_run = forward.range_of == RUN;
+
     let task = if let Some(nonce) = forward.open_session {
         Task::OpenSession { nonce }
     } else if let Some(command) = forward.placement {
@@ -204,6 +209,7 @@ pub(crate) fn decode_request(forward: Forward) -> Option<Request> {
     } else {
         return None;
     };
+
     Some(Request {
         request_id,
         is_retry: forward.is_copy,

@@ -257,14 +257,17 @@ async fn write_link(
         &Frame::Hello(Hello { birthmarks: bootstrap_tokens, ..peers.hello(&link.name) }),
         &mut bytes,
     );
+
     if !link.is_on_demand() {
         encode(&peers.map_reply(), &mut bytes);
         link.clock_probe.borrow_mut().on_connected();
     }
     fill_probes(peers, link, &mut bytes);
+
     let since = link.connected_at_us.get();
     let mut unencoded = VecDeque::new();
     let mut has_traffic = true; // Whether `bytes` holds more than `fill_probes` adds.
+
     loop {
         while !bytes.is_empty() {
             link.on_written();
@@ -285,6 +288,7 @@ async fn write_link(
             has_traffic = !bytes.is_empty();
             fill_probes(peers, link, &mut bytes);
         }
+
         if peers.stopped.get() {
             return Ok(());
         }
@@ -292,11 +296,13 @@ async fn write_link(
         if peers.watchdog.has_elapsed(silent_since, Micros(SILENCE_US_MAX)) {
             return Err(std::io::ErrorKind::TimedOut.into());
         }
+
         link.wakeup.notified().await;
         link.check_connected()?;
         if link.is_replaced.get() || link.is_on_demand() && peers.security.is_outdated(channel) {
             return Ok(());
         }
+
         fill(peers, link, &mut unencoded, &mut bytes);
         if IDLE_TICKS_MAX <= link.idle_ticks.get() && bytes.is_empty() {
             // Keepalive: a node with nothing to send, such as one without replicas, must still

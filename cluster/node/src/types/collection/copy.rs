@@ -41,6 +41,7 @@ impl<'v, 'a> Evaluation<'v, 'a> {
             u32::from(slots::slot(key)) * u32::from(chunking.shard_count)
                 / u32::from(slots::SLOT_COUNT)
         };
+
         if is_move && chunking.tables && shard_of(from) == shard_of(to) {
             self.put_typed(to, (root.to_vec(), found.value_type), found.expires_at_ms);
             return Ok(());
@@ -53,6 +54,7 @@ impl<'v, 'a> Evaluation<'v, 'a> {
             self.put_typed(to, (root.to_vec(), found.value_type), found.expires_at_ms);
             return Ok(());
         }
+
         let Some(kind) = Kind::of(found.value_type) else {
             if large_string::is_sparse(root) {
                 return self.copy_sparse([from, to], root, found);
@@ -60,6 +62,7 @@ impl<'v, 'a> Evaluation<'v, 'a> {
             let bytes = self.load_string(from, found)?.all()?;
             return self.put(to, bytes.into_owned(), found.expires_at_ms);
         };
+
         let mut source = self.open(from, kind)?;
         self.writes.extend(source.has_stale_members().then(|| put_marker(to)));
         let count = source.len() + source.members.len();
@@ -70,6 +73,7 @@ impl<'v, 'a> Evaluation<'v, 'a> {
         {
             return Ok(());
         }
+
         each([&mut source.ordered, &mut source.members], |tree| tree.detach(&mut source.chunks))?;
         let Collection { chunks, key_exists, .. } = self.create(to, kind);
         self.save(Collection { chunks, key_exists, is_changed: true, ..source }, &[])

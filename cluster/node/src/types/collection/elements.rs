@@ -274,6 +274,7 @@ impl<'v, 'a> Collection<'v, 'a> {
         if COMPARISONS_MAX < names.size_hint().0.saturating_mul(self.len()) {
             self.expand()?;
         }
+
         while let Some(compact) = &mut self.compact {
             let Some((name, index)) = names.next() else { return Ok(()) };
             let size = compact.edit(name, |score| decide(index as usize, score))?;
@@ -283,20 +284,24 @@ impl<'v, 'a> Collection<'v, 'a> {
                 self.expand()?;
             }
         }
+
         let mut keys = Keys::from_iter(names.map(|(name, at)| name_key(name, at)));
         keys.sort_unstable();
         self.remove_stale(keys.iter().map(|key| key.tail))?;
+
         let kind = self.kind;
         let first_serial = self.added_count.wrapping_add(1);
         let mut by_score = Keys::new();
         let mut size_max = None;
         let tree = if kind == Kind::SortedSet { &mut self.members } else { &mut self.ordered };
+
         let by_name = tree.edit(&mut self.chunks, &keys, &mut |equal, stored, target| {
             let old = stored.map(|it| decode_value(kind, it).ok_or_else(damaged)).transpose()?;
             let old = old.map(|(_, score)| score);
             let name = equal[0].tail;
             let mut new = old;
             let mut value = None;
+
             for key in equal {
                 match decide(key.index as usize, new)? {
                     Edit::Put(_) if kind == Kind::Set => new = Some(1.0),
@@ -312,6 +317,7 @@ impl<'v, 'a> Collection<'v, 'a> {
                     Edit::Keep => (),
                 }
             }
+
             if new == old && value.is_none() {
                 return Ok(Edit::Keep);
             }
@@ -330,10 +336,12 @@ impl<'v, 'a> Collection<'v, 'a> {
             }
             Ok(if new.is_some() { Edit::Put(()) } else { Edit::Remove })
         });
+
         size_max.map_or(Ok(()), |size| self.admit(size))?;
         if by_score.is_empty() {
             return by_name;
         }
+
         by_score.sort_unstable();
         let moved = self.ordered.edit(&mut self.chunks, &by_score, &mut |equal, _, _| {
             Ok(if equal.iter().any(|key| key.index == NEW) { Edit::Put(()) } else { Edit::Remove })

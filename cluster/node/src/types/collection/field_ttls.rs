@@ -68,6 +68,7 @@ impl Collection<'_, '_> {
         let mut keys =
             Keys::from_iter(names.into_iter().zip(0..).map(|(name, at)| name_key(name, at)));
         keys.sort_unstable();
+
         let mut by_time = Keys::new();
         self.ordered.edit(&mut self.chunks, &keys, &mut |equal, stored, target| {
             let Some(stored) = stored else { return Ok(Edit::Keep) };
@@ -81,6 +82,7 @@ impl Collection<'_, '_> {
                 };
                 self.is_changed = true;
             }
+
             if new == Some(old) {
                 return Ok(Edit::Keep);
             }
@@ -93,6 +95,7 @@ impl Collection<'_, '_> {
             target.extend_from_slice(rest);
             Ok(if new.is_some() { Edit::Put(()) } else { Edit::Remove })
         })?;
+
         if by_time.is_empty() {
             return Ok(());
         } else if self.earliest_ms == 0 && !self.chunks.is_at_version_4() {
@@ -100,6 +103,7 @@ impl Collection<'_, '_> {
                 "ERR a TTL on a field needs cluster version 4: upgrade all nodes, and then run `evenkeel cluster upgrade`",
             ));
         }
+
         by_time.sort_unstable();
         self.members.edit(&mut self.chunks, &by_time, &mut |equal, _, _| {
             Ok(if equal[0].index == NEW { Edit::Put(()) } else { Edit::Remove })

@@ -128,6 +128,7 @@ impl<'c, 'v, 'a> Walk<'c, 'v, 'a> {
             }
             None => return Ok(Vec::new()),
         };
+
         let mut has_grown = false;
         let mut has_shrunk = false;
         let mut is_changed = false;
@@ -136,6 +137,7 @@ impl<'c, 'v, 'a> Walk<'c, 'v, 'a> {
             let count = branch.children.get(index + 1).map_or(others.len(), |next| {
                 others.partition_point(|key| key.compare(&next.separator).is_lt())
             });
+
             let own;
             (own, keys) = keys.split_at(1 + count);
             let place = place.of_child(index, branch);
@@ -149,6 +151,7 @@ impl<'c, 'v, 'a> Walk<'c, 'v, 'a> {
                 branch.children.splice(index + 1..index + 1, siblings);
             }
         }
+
         if has_shrunk {
             self.merge_small(branch, place.height - 1)?;
         }
@@ -241,10 +244,12 @@ impl<'c, 'v, 'a> Walk<'c, 'v, 'a> {
             self.chunks.release(subtree);
             return Ok(Vec::new());
         }
+
         let new = splice.apply(old);
         let may_stay =
             |is_end| subtree.len == 1 || is_end && (1..ITEMS_SIZE_MAX).contains(&old.len());
         let stays_first = may_stay(place.is_last) && new.starts_with(old);
+
         // Only an offset at which an item starts can be a boundary.
         let start = leaf::offset_of(
             EncodedNode::without_index(&new),
@@ -253,6 +258,7 @@ impl<'c, 'v, 'a> Walk<'c, 'v, 'a> {
         )?;
         let stays_last = may_stay(place.is_first) && new[start..] == *old;
         let boundary = if stays_first { old.len() } else { usize::from(stays_last) * start };
+
         let mut leaves: Siblings<'v> = leaf::split(&new, boundary)?;
         if leaves.iter().map(|leaf| leaf.len).sum::<usize>() != len {
             return Err(damaged());
@@ -260,6 +266,7 @@ impl<'c, 'v, 'a> Walk<'c, 'v, 'a> {
             let index = if stays_first { 0 } else { leaves.len() - 1 };
             leaves[index].stored = subtree.stored.take();
         }
+
         self.chunks.release(subtree);
         *subtree =
             Subtree { separator: std::mem::take(&mut subtree.separator), ..leaves.remove(0) };

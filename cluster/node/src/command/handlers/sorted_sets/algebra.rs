@@ -73,12 +73,14 @@ fn parse<'v, 'a>(
         return Err(rejected(format!("ERR at least 1 input key is needed for '{name}' command")));
     };
     argument(arguments, index + count)?;
+
     let operands = each(arguments.iter().skip(index + 1).take(count), |key| {
         let is_set = evaluation
             .lookup(key)
             .is_some_and(|found| Kind::of(found.value_type) == Some(Kind::Set));
         Ok((evaluation.open(key, if is_set { Kind::Set } else { Kind::SortedSet })?, 1.0))
     })?;
+
     let mut request = Request { operands, aggregate: sum, has_scores: false, limit: 0 };
     let mut rest = index + 1 + count..arguments.count();
     while let Some(at) = rest.next() {
@@ -105,5 +107,6 @@ fn parse<'v, 'a>(
             }
         }
     }
+
     Ok(request)
 }

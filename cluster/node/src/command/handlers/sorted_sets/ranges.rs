@@ -96,6 +96,7 @@ impl Query {
         let mut has_scores = false;
         let mut offset = 0;
         let mut count = -1;
+
         while at < arguments.count() {
             match keyword(arguments, at, &["withscores", "limit", "rev", "byscore", "bylex"])? {
                 "withscores" if !stores => has_scores = true,
@@ -110,6 +111,7 @@ impl Query {
             }
             at += 1;
         }
+
         let by = by.unwrap_or(By::Rank);
         let end = end.unwrap_or(End::First);
         if count != -1 && by == By::Rank {
@@ -121,6 +123,7 @@ impl Query {
                 "ERR syntax error, WITHSCORES not supported in combination with BYLEX",
             ));
         }
+
         let [offset, count] = [if by == By::Rank { 0 } else { offset }, count]
             .map(|it| usize::try_from(it).unwrap_or(usize::MAX));
         let limit = offset..offset.saturating_add(count);

@@ -49,6 +49,7 @@ impl Claim {
     /// Reads the options of `XCLAIM`, and returns its `LASTID`.
     fn parse_options(&mut self, arguments: List<'_>, mut at: usize) -> Result<Id> {
         let mut last_id = Id::MIN;
+
         while at < arguments.count() {
             match keyword(
                 arguments,
@@ -81,6 +82,7 @@ impl Claim {
             }
             at += 1;
         }
+
         Ok(last_id)
     }
 
@@ -152,6 +154,7 @@ pub(super) fn claim_idle<'a>(
 ) -> EvalResult<'a> {
     let mut claim = Claim::new(arguments, "XAUTOCLAIM", evaluation.now_ms)?;
     let ids = parse_interval(argument(arguments, 4)?, b"+")?;
+
     let mut count = COUNT_DEFAULT;
     let mut at = 5;
     while at < arguments.count() {
@@ -165,12 +168,14 @@ pub(super) fn claim_idle<'a>(
             return Err(rejected("ERR COUNT must be > 0"));
         }
     }
+
     let (mut stream, group) =
         open_group(evaluation, argument(arguments, 0)?, argument(arguments, 1)?, "")?;
     let examined_max = EXAMINED_COUNT_MAX.min(count * EXAMINED_PER_RESULT);
     let ranks = first(stream.pending_ranks(&group, None, ids)?, examined_max + 1);
     let candidates = stream.pending_at(&group, ranks)?;
     let mut member = Member::join(stream, group, argument(arguments, 2)?)?;
+
     let mut claimed = Vec::new();
     let mut deleted = Vec::new();
     let mut size = 0;
@@ -185,6 +190,7 @@ pub(super) fn claim_idle<'a>(
             cursor.get_or_insert(id);
             return Ok(());
         }
+
         let verdict = claim.judge(&mut member, id)?;
         if let Verdict::Take { reply, .. } = &verdict {
             size += value_size(reply) + member.consumer.name.len();
@@ -196,6 +202,7 @@ pub(super) fn claim_idle<'a>(
         deleted.extend(matches!(verdict, Verdict::Forget).then(|| id_reply(id)));
         claim.apply(&mut member, id, verdict).map(|reply| claimed.extend(reply))
     })?;
+
     member.save(evaluation, !claimed.is_empty())?;
     Ok(Reply::Array(vec![
         id_reply(cursor.unwrap_or_default()),

@@ -39,9 +39,11 @@ pub(super) fn stream<'a>(
         }),
         _ => return Err(bad_subcommand(arguments, "XINFO")),
     };
+
     let state = stream.state();
     let len = stream.len();
     let groups = stream.groups()?;
+
     let mut fields = vec![
         ("length", count_reply(len)),
         // There is no radix tree, but clients expect these fields.
@@ -52,6 +54,7 @@ pub(super) fn stream<'a>(
         ("entries-added", number(state.added_count)),
         ("recorded-first-entry-id", id_reply(stream.id_at(0)?)),
     ];
+
     if let Some(count) = full_count {
         fields.push(("entries", entries_reply(stream.entries(first(0..len, count))?)));
         fields.push((
@@ -108,6 +111,7 @@ pub(super) fn pending<'a>(
 ) -> EvalResult<'a> {
     let key = argument(arguments, 0)?;
     let name = argument(arguments, 1)?;
+
     let (idle_ms_min, at) = match arguments.count() {
         2 => {
             return open_group(evaluation, key, name, "")
@@ -119,6 +123,7 @@ pub(super) fn pending<'a>(
         5..=8 => (0, 2),
         _ => return Err(CommandError::Syntax.into()),
     };
+
     let count = integer(arguments, at + 2)?.max(0) as usize;
     let ids = parse_interval(argument(arguments, at)?, argument(arguments, at + 1)?)?;
     let (mut stream, group) = open_group(evaluation, key, name, "")?;
@@ -127,6 +132,7 @@ pub(super) fn pending<'a>(
             Some(None) => 0..0,
             consumer => stream.pending_ranks(&group, consumer.flatten().as_ref(), ids)?,
         };
+
     let mut found = Vec::new();
     let start = ranks.start;
     let idle_ms = |pending: &Pending| evaluation.now_ms.saturating_sub(pending.delivered_ms);
@@ -138,6 +144,7 @@ pub(super) fn pending<'a>(
             stream.pending_at(&group, step)?.into_iter().filter(|it| idle_ms_min <= idle_ms(it)),
         );
     }
+
     Ok(Reply::Array(
         found.into_iter().take(count).map(|it| pending_reply(idle_ms(&it), it, true)).collect(),
     ))

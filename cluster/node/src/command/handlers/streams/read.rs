@@ -51,6 +51,7 @@ impl<'a> Read<'a> {
     pub(crate) fn parse(arguments: List<'a>, has_group: bool) -> Result<Read<'a>> {
         let mut read = Read { count: usize::MAX, ..Read::default() };
         let mut at = 0;
+
         loop {
             let name = keyword(arguments, at, &["block", "count", "group", "noack", "streams"])?;
             let value_count = match name {
@@ -59,6 +60,7 @@ impl<'a> Read<'a> {
                 _ => 1,
             };
             argument(arguments, at + value_count)?;
+
             match name {
                 "block" => read.block_ms = Some(parse_timeout_ms(arguments, at + 1)?),
                 "count" => {
@@ -78,6 +80,7 @@ impl<'a> Read<'a> {
             }
             at += 1 + value_count;
         }
+
         let rest = arguments.count() - at - 1;
         if !rest.is_multiple_of(2) {
             let (name, id) = if has_group { ("xreadgroup", '>') } else { ("xread", '$') };
@@ -155,10 +158,12 @@ fn read_streams<'a>(
     let overhead = read.member.map_or(0, |(_, consumer)| consumer.len());
     let mut budget =
         Budget { total, share: total / keys.len(), used: 0, overhead, is_exceeded: false };
+
     // A key may be named twice, so each stream is opened once and saved at the end.
     let mut members = BTreeMap::new();
     let mut active = BTreeSet::new();
     let mut left_out = Vec::new();
+
     let replies = each(keys, |at| {
         let key = argument(arguments, at)?;
         let id = argument(arguments, at + read.keys.len())?;
@@ -185,6 +190,7 @@ fn read_streams<'a>(
             .filter(|_| !budget.is_exceeded)
             .map(|entries| Reply::Array(vec![Reply::bulk(key), entries])))
     })?;
+
     // Half of the time, one such stream is read instead, so that busy streams before it cannot starve it.
     if !left_out.is_empty()
         && let Some(&at) =
@@ -192,6 +198,7 @@ fn read_streams<'a>(
     {
         return read_streams(evaluation, arguments, read, at..at + 1);
     }
+
     each(members, |(key, member)| member.save(evaluation, active.contains(key)))?;
     let replies = Vec::from_iter(replies.into_iter().flatten());
     Ok(if replies.is_empty() { Reply::NullArray } else { Reply::Array(replies) })

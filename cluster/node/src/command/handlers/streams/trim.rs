@@ -39,6 +39,7 @@ impl Trim {
             usize::try_from(integer(arguments, at)?)
                 .map_err(|_| rejected(format!("ERR The {name} argument must be >= 0.")))
         };
+
         while at < arguments.count() {
             let rest = arguments.count() - at - 1;
             match keyword(arguments, at, &["maxlen", "minid", "limit", "nomkstream"]) {
@@ -66,6 +67,7 @@ impl Trim {
             }
             at += 1;
         }
+
         Ok(Trim { end: at, ..trim })
     }
 

@@ -187,6 +187,7 @@ impl<'a> OptimisticAttempt<'a> {
         let mut parts = self.parts(reads, effects);
         let size = parts.values().map(Part::encoded_len).sum();
         self.charge(size)?;
+
         let is_large =
             STRING_SIZE_MAX + VALUE_SIZE_MAX < size || parts.values().any(|it| self.is_large(it));
         let total_bytes = if is_large && self.router.context.supports(Feature::LargeTransactions) {
@@ -194,12 +195,14 @@ impl<'a> OptimisticAttempt<'a> {
         } else {
             0
         };
+
         // An export relies on reading the decision before any intent with writes.
         let (primary, mut own) =
             parts.extract_if(.., |_, it| !it.writes.is_empty()).next().expect("there is a write");
         if self.is_large(&own) {
             parts.insert(primary, std::mem::take(&mut own));
         }
+
         let read_index = self.read_set.shard(primary).applied_index;
         let others = Vec::from_iter(parts.keys().copied());
         let prepare =
@@ -209,6 +212,7 @@ impl<'a> OptimisticAttempt<'a> {
         if failure.is_none() && !others.is_empty() {
             stall_at(Probe::AllPrepared).await;
         }
+
         let decide = Action::Decide(Part {
             read_index,
             participants: others.clone(),
@@ -221,10 +225,12 @@ impl<'a> OptimisticAttempt<'a> {
             Some(failure) => Err(failure),
             None => self.call(primary, decide).await.map(drop),
         };
+
         if result.as_ref().is_err_and(Failure::may_be_applied) {
             Probe::OutcomeUnknown.reach();
             return Err(Failure::Error(timed_out(true)));
         }
+
         stall_at(Probe::OutcomeKnown).await;
         others.iter().for_each(|group| self.send(*group, Action::Finish(result.is_ok())));
         // A record ends the reservation in its group.
@@ -391,6 +397,7 @@ impl Reader for OptimisticAttempt<'_> {
             effects.keys.keys().filter(|key| !self.read_set.contains(key) && !is_hidden(key)),
         );
         let missing = Vec::from_iter(effects.missing.iter().filter(|key| !is_request(key)));
+
         // Only an evaluation that lacks nothing else knows which copies it needs.
         if unknown.is_empty() && missing.is_empty() {
             for key in &effects.missing {
@@ -405,12 +412,14 @@ impl Reader for OptimisticAttempt<'_> {
             }
             return Ok(!effects.missing.is_empty());
         }
+
         let size_of = |key: &Bytes| self.read_set.get(key).size();
         if REPLY_SIZE_MAX
             < self.read_set.size() + effects.missing.iter().map(size_of).sum::<usize>()
         {
             return Err(reads_too_much(REPLY_SIZE_MAX));
         }
+
         // The allowance also covers a value that has grown since its size was read.
         let allowance = EARLY_BYTES_MAX / (2 * (unknown.len() + missing.len()));
         self.keys.extend(unknown.iter().copied().cloned());
@@ -422,6 +431,7 @@ impl Reader for OptimisticAttempt<'_> {
         for read in reads.values_mut() {
             read.reads_disk = read.keys.iter().all(|key| effects.missing.contains(key));
         }
+
         self.charge(reads.values().map(|it| it.value_bytes_max as usize).sum())?;
         self.read_set.count_round();
         self.read_all(reads).await.map(|_| true)

@@ -52,9 +52,11 @@ impl OptimisticAttempt<'_> {
                 || ValueType::from_byte(write.value_type as u8).has_chunks()
                 || self.read_set.get_typed(&write.key).1.has_chunks()
         };
+
         part.slots = BTreeSet::from_iter(part.keys().map(|key| u32::from(slots::slot(key))))
             .into_iter()
             .collect();
+
         let mut extensions = Vec::<Part>::new();
         let mut size = EXTENSION_SIZE;
         let mut indexes = BTreeMap::<Bytes, usize>::new();
@@ -63,6 +65,7 @@ impl OptimisticAttempt<'_> {
                 part.writes.extend_from_slice(of_key);
                 continue;
             }
+
             let own_size: usize = of_key.iter().map(size_of).sum();
             size += own_size;
             if EXTENSION_SIZE < size || self.splits_every_key() {
@@ -73,6 +76,7 @@ impl OptimisticAttempt<'_> {
             extensions[index].writes.extend_from_slice(of_key);
             indexes.extend((!part.changes.is_empty()).then(|| (of_key[0].key.clone(), index)));
         }
+
         for change in std::mem::take(&mut part.changes) {
             let index = change.key.as_ref().and_then(|key| indexes.get(key));
             index.map_or(&mut *part, |index| &mut extensions[*index]).changes.push(change);
