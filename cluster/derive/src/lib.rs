@@ -45,7 +45,8 @@ fn arm(path: &TokenStream, owner: &str, fields: &Fields) -> TokenStream {
         let name = format!("::{owner}.{}", quote!(#member));
         let visit = visit(&field.ty);
         quote!({
-            let (name, value) = (concat!(module_path!(), #name), #binding);
+            let name = concat!(module_path!(), #name);
+            let value = #binding;
             #visit
         })
     });

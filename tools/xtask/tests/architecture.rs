@@ -175,6 +175,15 @@ fn files_are_short() {
     assert!(violations.is_empty(), "{violations:#?}");
 }
 
+#[test]
+fn a_let_binds_one_value() {
+    let mut violations = Vec::new();
+    for (name, text) in files(".rs").into_iter().filter(|(name, _)| !name.contains("compat")) {
+        violations.extend(tuple_lets(&text).iter().map(|line| format!("{name}:{line}")));
+    }
+    assert!(violations.is_empty(), "write one `let` for each value: {violations:#?}");
+}
+
 /// Catches, for example, a directory that a benchmark has left behind.
 #[test]
 fn the_root_has_only_the_agreed_directories() {
@@ -207,6 +216,9 @@ fn the_checks_detect_violations() {
     let imports =
         "use crate::a::B;\nuse crate::{\n c::{D, e},\n f,\n};\n// crate::g\ncrate::h::i();";
     assert_eq!(imported_modules(imports), ["a", "c", "f", "h"]);
+    let lets = "let (a, b) = f();\nlet (a, b) =\n (f(), 2);\nlet (a, b) = (0..9).partition(f);\n\
+                if let (1, b) = (a, b) {}\nlet (1, b) = (a, b) else { return };";
+    assert_eq!(tuple_lets(lets), [2]);
 }
 
 fn root() -> PathBuf {
@@ -300,6 +312,29 @@ fn forbidden_dependencies(manifest: &str, allowed: &[&str]) -> Vec<String> {
 fn matching_lines(text: &str, matches: impl Fn(&str) -> bool) -> Vec<usize> {
     let lines = (1..).zip(text.lines());
     lines.filter(|(_, line)| matches(without_comment(line))).map(|(number, _)| number).collect()
+}
+
+/// The numbers of the lines that start a `let` with a tuple on both sides, and without `else`.
+fn tuple_lets(text: &str) -> Vec<usize> {
+    let lines = Vec::from_iter(text.lines().map(|line| without_comment(line).trim()));
+    let starts_one = |index: &usize| {
+        let statement = lines[*index..].iter().take(20).copied().collect::<String>();
+        let value =
+            after_parentheses(&statement["let ".len()..])?.trim_start().strip_prefix('=')?;
+        after_parentheses(value.trim_start())?.starts_with(';').then_some(index + 1)
+    };
+    let candidates = (0..lines.len()).filter(|index| lines[*index].starts_with("let ("));
+    candidates.filter_map(|index| starts_one(&index)).collect()
+}
+
+/// The text after the parentheses with which `text` starts.
+fn after_parentheses(text: &str) -> Option<&str> {
+    let mut depth = 1;
+    let is_end = |character| {
+        depth += i32::from(character == '(') - i32::from(character == ')');
+        depth == 0
+    };
+    text.strip_prefix('(')?.split_once(is_end).map(|(_, rest)| rest)
 }
 
 fn without_comment(line: &str) -> &str {

@@ -40,6 +40,9 @@ mod sliced_reads;
 
 pub(crate) use self::fast_path::Lookup;
 
+const NEEDS_ORDERED_INDEX: &str = "KEYRANGE needs an ordered index: create the keyspace with \
+    `--ordered`, or with the range partitioner";
+
 /// Dispatches the commands of clients by shard.
 #[derive(evenkeel_derive::Tables)]
 pub(crate) struct Router {
@@ -272,10 +275,14 @@ impl Router {
         let one = |group| Job::One(Request::new(group, Task::Command(owned())));
 
         match command.over_all_keys() {
-            Some(AllKeys::KeyRange(_)) if self.context.settings().of(shards.keyspace).is_ordered => Ok(Job::Range(shards, owned())),
- Some(AllKeys::KeyRange(_)) if shards.keyspace != DEFAULT_ID => Err(ErrorKind::Rejected.reply(
-                    "KEYRANGE needs an ordered index: create the keyspace with `--ordered`, or with \
-                     the range partitioner")),
+            Some(AllKeys::KeyRange(_))
+                if self.context.settings().of(shards.keyspace).is_ordered =>
+            {
+                Ok(Job::Range(shards, owned()))
+            }
+            Some(AllKeys::KeyRange(_)) if shards.keyspace != DEFAULT_ID => {
+                Err(ErrorKind::Rejected.reply(NEEDS_ORDERED_INDEX))
+            }
             Some(AllKeys::KeyRange(_)) => {
                 Err(no_ordered_index_error(KEYSPACE_DEFAULT, &self.context.config().name))
             }

@@ -235,6 +235,16 @@ pub(crate) fn open_on(disk: Box<dyn Disk>, options: Options) -> Flash {
     drive(taken.expect("the disk refuses nothing").load()).expect("the tier can be acquired")
 }
 
+fn plan_faults(disk: &MemoryDisk, random: &mut Random) {
+    if random.one_in(4_000) {
+        disk.fail_power_after(random.below(12)); // The last operations never complete.
+    }
+    if random.one_in(6_000) {
+        let kind = [Kind::Write, Kind::Create][random.below(2) as usize];
+        disk.fail(kind, random.below(8), ErrorKind::Other);
+    }
+}
+
 /// Runs a sequence of processes on one disk. `disturb` may modify the disk between them.
 fn runs(
     seed: u64,
@@ -271,13 +281,7 @@ fn runs(
         }
         let steps = random.below(step_count_max);
         for _ in 0..steps {
-            if random.one_in(4_000) {
-                disk.fail_power_after(random.below(12)); // The last operations never complete.
-            }
-            if random.one_in(6_000) {
-                let kind = [Kind::Write, Kind::Create][random.below(2) as usize];
-                disk.fail(kind, random.below(8), ErrorKind::Other);
-            }
+            plan_faults(&disk, random);
             let step =
                 cache.step(random).map_err(|error| format!("seed {seed}, run {run}: {error}"));
             if step?.is_err() {

@@ -91,17 +91,19 @@ impl AddOptions {
             first += 1;
         }
         let count = arguments.count() - first;
-        Err(if count == 0 || count % 2 == 1 {
-            CommandError::Syntax.into()
+        let condition_count =
+            u8::from(it.only_new) + u8::from(it.only_greater) + u8::from(it.only_less);
+        if count == 0 || count % 2 == 1 {
+            Err(CommandError::Syntax.into())
         } else if it.only_new && it.only_existing {
-            rejected("ERR XX and NX options at the same time are not compatible")
-        } else if 1 < u8::from(it.only_new) + u8::from(it.only_greater) + u8::from(it.only_less) {
-            rejected("ERR GT, LT, and/or NX options at the same time are not compatible")
+            Err(rejected("ERR XX and NX options at the same time are not compatible"))
+        } else if 1 < condition_count {
+            Err(rejected("ERR GT, LT, and/or NX options at the same time are not compatible"))
         } else if it.increments && 2 < count {
-            rejected("ERR INCR option supports a single increment-element pair")
+            Err(rejected("ERR INCR option supports a single increment-element pair"))
         } else {
-            return Ok((it, first));
-        })
+            Ok((it, first))
+        }
     }
 
     /// Returns a member's new score, or `None` if the options leave it alone.

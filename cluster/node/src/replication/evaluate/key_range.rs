@@ -114,19 +114,7 @@ impl Draft<'_> {
                 let Ok(batch) = Batch::decode(puts) else {
                     return Ok(ErrorKind::Rejected.reply("the moved keys are malformed"));
                 };
-                self.writes.extend(batch.typed_operations().filter_map(
-                    |(operation, value_type)| {
-                        let Operation::Put { key, value, expires_at_ms } = operation else {
-                            return None;
-                        };
-                        Some(Write::Put {
-                            key: puts.slice_ref(key),
-                            value: puts.slice_ref(value),
-                            value_type,
-                            expires_at_ms,
-                        })
-                    },
-                ));
+                self.writes.extend(puts_of(&batch, puts));
                 Probe::KeysIngested.reach();
                 held.start = interval.start.clone();
             }
@@ -267,4 +255,14 @@ impl Draft<'_> {
     fn unspilled(&self, key: &[u8]) -> Option<Found<'_>> {
         self.store.peek_unspilled(slots::slot(key), key)
     }
+}
+
+/// Returns the puts of a batch that was decoded from `bytes`, without copying them.
+fn puts_of(batch: &Batch<'_>, bytes: &Bytes) -> impl Iterator<Item = Write> {
+    batch.typed_operations().filter_map(|(operation, value_type)| {
+        let Operation::Put { key, value, expires_at_ms } = operation else { return None };
+        let key = bytes.slice_ref(key);
+        let value = bytes.slice_ref(value);
+        Some(Write::Put { key, value, value_type, expires_at_ms })
+    })
 }
