@@ -144,6 +144,10 @@ impl MultiMaster {
 
     async fn run_batch(self: Rc<Self>, call: Call, mut members: Vec<Member>) -> Result<()> {
         let layout = members[0].layout.clone();
+        assert!(
+            members.iter().all(|member| member.layout.shard.keyspace == layout.shard.keyspace),
+            "a batch is for one keyspace"
+        );
         members.retain(|member| !member.sender.is_closed());
         let members =
             self.read_batch(Call { deadline: self.deadline(), ..call }, &layout, members).await;

@@ -60,7 +60,10 @@ impl MultiMaster {
         if !hints.queues.contains_key(&node) {
             drop(runtime::spawn(Rc::clone(self).deliver_hints(node)));
         }
+
         hints.bytes += size(&merge);
+        assert!(hints.bytes <= BYTES_MAX, "the hints stay within their budget");
+
         // Copies, so that a hint does not keep a whole network buffer in memory.
         let [key, versions] = [merge.key, merge.versions].map(|it| Bytes::copy_from_slice(&it));
         let merge = Merge { key, versions, returns_newer: false };
@@ -84,7 +87,9 @@ impl MultiMaster {
             let sent = hints.into_iter().map(|hint| Rc::clone(&self).deliver_hint(node, hint));
             has_failed = join_all(sent).await.iter().any(Result::is_err);
         }
-        self.hints.borrow_mut().queues.remove(&node);
+
+        let left = self.hints.borrow_mut().queues.remove(&node).expect("one task delivers a queue");
+        assert!(left.is_empty() || self.context.is_stopping(), "only a stop abandons hints");
     }
 
     async fn deliver_hint(

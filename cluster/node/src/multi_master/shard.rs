@@ -168,6 +168,9 @@ impl Shard {
         let _writing = self.writing.lock().await;
         let mut stored = self.stored().clone();
         change(&mut stored);
+        assert!(self.stored().reserved <= stored.reserved, "a reservation is never withdrawn");
+        assert!(self.stored().generation <= stored.generation, "a fence is never lowered");
+
         if stored != *self.stored() {
             store.put(&self.key, Some(&stored.encode()), WriteClass::Delete).await?;
             self.stored.replace(stored);
@@ -215,13 +218,19 @@ impl Ticket<'_> {
             let reserved = shard.last_counter.get() + RESERVED_COUNT;
             Box::pin(shard.update(store, |it| it.reserved = it.reserved.max(reserved))).await?;
         }
+
         shard.last_counter.update(|counter| counter + 1);
+        assert!(
+            shard.last_counter.get() <= shard.stored().reserved,
+            "a dot is reserved before its use"
+        );
         Ok(Dot { actor: shard.stored().actor, counter: shard.last_counter.get() })
     }
 }
 
 impl Drop for Ticket<'_> {
     fn drop(&mut self) {
-        self.0.writes.borrow_mut().remove(&self.1);
+        let write = self.0.writes.borrow_mut().remove(&self.1);
+        assert!(write.is_some(), "a write is in progress until its ticket is dropped");
     }
 }

@@ -78,6 +78,8 @@ impl Unlisted {
     pub(super) fn remove_one(&self, slot: u16) {
         let mut by_slot = self.by_slot.borrow_mut();
         let Some(in_slot) = by_slot.get_mut(&slot) else { return };
+        assert!((1..=self.count()).contains(&in_slot.count), "a listed slot has some of the keys");
+
         in_slot.count -= 1;
         self.count.update(|count| count - 1);
         if in_slot.count == 0 {

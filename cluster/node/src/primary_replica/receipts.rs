@@ -14,6 +14,7 @@ use evenkeel_wire::peer::primary_replica::Entry;
 
 use super::large_writes::PART_BYTES;
 use super::outbox::find_or_push;
+use crate::protocol_events::has_listener;
 
 /// Above this size of all receipts of a keyspace, in bytes, each new one replaces older ones of its shard.
 const BYTES_MAX: usize = 64 * 1024 * 1024;
@@ -125,6 +126,8 @@ impl Receipts {
                 COPIED_BYTES_MAX / all.len() < bytes
             });
             let settled_below = newest_omitted.map_or(*floor, |receipt| receipt.id + 1);
+            assert!(*floor <= settled_below, "a copy has no lower floor than its source");
+
             let origin = |id| Origin { sender: *sender, id, first_epoch: None, settled_below };
             if let Some(id) = settled_below.checked_sub(1) {
                 // This one is not stored, but sets the floor.
@@ -154,6 +157,8 @@ impl Receipts {
             return;
         }
         self.swept_us = now_us;
+        self.assert_invariants();
+
         for all in &mut self.by_shard {
             all.retain_mut(|own| {
                 own.idle_sweep_count += 1;
@@ -163,6 +168,27 @@ impl Receipts {
                 self.bytes -= own.drop_all();
                 !has_ended(own.sender)
             });
+        }
+    }
+
+    fn assert_invariants(&self) {
+        let senders = || self.by_shard.iter().flatten();
+        for own in senders() {
+            let oldest = own.receipts.front();
+            assert!(
+                oldest.is_none_or(|oldest| own.floor <= oldest.id),
+                "no receipt is below its floor"
+            );
+        }
+
+        // Only the simulator has the time to read every receipt.
+        if has_listener() {
+            let is_sorted = |own: &SenderReceipts| {
+                own.receipts.iter().is_sorted_by(|one, next| one.id < next.id)
+            };
+            assert!(senders().all(is_sorted), "receipts are in ascending order of ids");
+            let sizes = senders().flat_map(|own| &own.receipts).map(Receipt::size);
+            assert!(self.bytes == sizes.sum::<usize>(), "`bytes` is the size of all receipts");
         }
     }
 }

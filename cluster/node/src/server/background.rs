@@ -136,6 +136,11 @@ impl Node {
     /// Loads all shards, waits for log repair if necessary, then starts compaction and scrubbing.
     async fn run_maintenance(self: Rc<Node>, to_repair: Vec<DamagedRange>) {
         self.loader.load_all().await;
+        assert!(
+            self.storage.loading().count() == 0 || self.context.is_closing(),
+            "maintenance starts after all shards are loaded"
+        );
+
         if !to_repair.is_empty() {
             self.log_repair.wait_for_repair().await;
         }

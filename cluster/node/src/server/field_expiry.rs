@@ -55,6 +55,10 @@ impl Node {
             _ => true,
         };
 
+        assert!(
+            Rc::strong_count(in_flight) <= IN_FLIGHT_COUNT_MAX,
+            "the purges in flight are bounded"
+        );
         // Half, so that the other stores get a share.
         let count = IN_FLIGHT_COUNT_MAX.saturating_sub(Rc::strong_count(in_flight)) / 2;
         self.with_store(route, |store| {

@@ -349,6 +349,7 @@ fn distribute(mut members: Vec<Member>, reply: Reply) -> Vec<Member> {
                     }
                 });
             }
+            assert!(replies.next().is_none(), "each reply has a statement");
             return Vec::new();
         }
         Reply::Error(_) => reply,
@@ -363,6 +364,11 @@ fn distribute(mut members: Vec<Member>, reply: Reply) -> Vec<Member> {
     // A read that is repeated now could see the writes that follow it.
     let last_write = members.iter().rposition(|member| member.request.may_write());
     let trailing_reads = members.split_off(last_write.map_or(0, |index| index + 1));
+    assert!(
+        trailing_reads.iter().all(|member| !member.request.may_write()),
+        "only reads are repeated after an unknown outcome"
+    );
+
     let unread = "the writes next to it in the pipeline were not confirmed; nothing was changed";
     for Member { request, responder, .. } in members {
         let reply =
