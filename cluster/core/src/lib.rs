@@ -15,11 +15,12 @@ pub mod raft;
 pub mod replica;
 
 pub mod ascending;
-pub mod bugs;
 mod compat;
-mod named_bugs;
 #[doc(hidden)]
 pub mod planted;
 #[doc(hidden)]
 pub mod probes;
 mod scramble;
+
+#[doc(hidden)]
+pub use self::compat::bugs;

@@ -1,5 +1,5 @@
-//! Planted bugs of this crate, the node and the gateway. New bugs go here, and not into the released
-//! enums named `Bug`. `sim/planted-bugs.txt` says how the simulator finds each.
+//! Planted bugs of this crate, the node and the gateway: deliberate mistakes at the places where such
+//! mistakes would be made. `sim/planted-bugs.txt` says how the simulator finds each.
 //!
 //! Without the feature `planted-bugs`, no bug is ever active and the faulty branches are compiled out.
 
@@ -20,6 +20,262 @@ macro_rules! planted_bugs {
 }
 
 planted_bugs! {
+    // Multi-Paxos, and what Raft shares with it
+    /// A promise is sent before it is durable.
+    PromiseBeforeFlush => "core/promise-before-flush",
+    /// An entry is acknowledged before it is durable.
+    AcceptedBeforeFlush => "core/accepted-before-flush",
+    /// The candidate takes the last responder's value instead of the value with the
+    /// highest ballot.
+    ValueFromWrongBallot => "core/value-from-wrong-ballot",
+    /// A new leader keeps recovered values in its log under their old ballots.
+    GhostEntryRevived => "core/ghost-entry-revived",
+    /// A committed entry that a responder can no longer report is replaced by a
+    /// no-op.
+    ChosenHoleFilled => "core/chosen-hole-filled",
+    /// A restarted replica forgets the promise that it made to its own ballot.
+    BallotReusedAfterRestart => "core/ballot-reused-after-restart",
+    /// A quorum is one voter short of a majority.
+    CommitWithMinority => "core/commit-with-minority",
+    /// An acknowledgement for an older ballot is counted in the current one.
+    StaleAcceptedCounted => "core/stale-accepted-counted",
+    /// The leader counts itself towards a quorum before its own flush.
+    LeaderVoteBeforeFlush => "core/leader-vote-before-flush",
+    /// A new leader serves reads before an entry of its own ballot is committed.
+    ReadBeforeOwnCommit => "core/read-before-own-commit",
+    /// The leader serves reads locally without a valid lease.
+    ReadWithoutLease => "core/read-without-lease",
+    /// The lease starts when the reply is received, and ignores clock drift.
+    LeaseFromReceipt => "core/lease-from-receipt",
+    /// The leader keeps its lease during a leadership transfer.
+    TransferKeepsLease => "core/transfer-keeps-lease",
+    /// A read is confirmed by a heartbeat round that was answered before the read
+    /// arrived.
+    ReadIndexUsesOldRound => "core/read-index-uses-old-round",
+    /// A follower promises another ballot during a lease that it granted.
+    VoteDuringLease => "core/vote-during-lease",
+    /// A restarted replica votes immediately, although it may have granted a lease.
+    BootGraceSkipped => "core/boot-grace-skipped",
+    /// Pre-vote is skipped, so a partitioned replica keeps raising its ballot.
+    RejoiningNodeDeposes => "core/rejoining-node-deposes",
+    /// A ballot lower than the promised one is accepted.
+    AcceptLowerBallot => "core/accept-lower-ballot",
+    /// A follower adopts the leader's commit index for entries that may differ from
+    /// the leader's.
+    CommitBeyondHave => "core/commit-beyond-have",
+    /// The leader keeps serving after its own removal is committed.
+    RemovedLeaderServesOn => "core/removed-leader-serves-on",
+    /// Acknowledgements from non-voters count towards a quorum.
+    AcksFromNonVoters => "core/acks-from-non-voters",
+    /// An uncommitted configuration change needs no quorum of the old voters.
+    JointQuorumSkipped => "core/joint-quorum-skipped",
+    /// A learner's heartbeat replies are counted as those of the voters.
+    LearnerCounted => "core/learner-counted",
+    /// A voter without a leader makes a promise to a candidate that missed its own
+    /// removal.
+    OutvotedElected => "core/outvoted-elected",
+    /// A leader with a hung disk keeps sending heartbeats.
+    HungLeaderBeatsOn => "core/hung-leader-beats-on",
+    /// A replica that lacks entries is never granted a pre-vote, even if no other
+    /// replica can reach a quorum.
+    PreVoteDeadlock => "core/pre-vote-deadlock",
+    /// Installing a snapshot also drops the entries after it.
+    SnapshotDropsNewer => "core/snapshot-drops-newer",
+    /// A `Reject` is counted as a promise.
+    RefusalCounted => "core/refusal-counted",
+    /// The leader changes the configuration before an entry of its own ballot is
+    /// committed.
+    ChangeBeforeOwnCommit => "core/change-before-own-commit",
+
+    // Primary-replica
+    /// A primary serves without a lease, so it answers after another node has taken over.
+    OldPrimaryAnswers => "core/old-primary-answers",
+    /// A replica that is not in sync keeps its data when it becomes the primary.
+    OutOfSyncReplicaPromoted => "core/out-of-sync-replica-promoted",
+    /// A replica applies and acknowledges a batch although an earlier one is missing.
+    GapUnnoticed => "core/gap-unnoticed",
+    /// A primary that has handed over a shard deletes its keys, but stays in the in-sync set.
+    HandoverClearsCopy => "core/handover-clears-copy",
+    /// After a change of voters, a majority of the previous ones still suffices for a lease.
+    FormerVotersGrantLeases => "core/former-voters-grant-leases",
+
+    // The node. Each description starts with the module that contains the bug.
+    /// `replication`: a write is acknowledged to a peer before it is flushed.
+    AckBeforeFlush => "node/vouch-before-flush",
+    /// `state_machine`: a retried write is applied again.
+    RepeatedWriteApplied => "node/repeated-write-applied",
+    /// `state_machine`: a write takes effect although its conditions fail.
+    ConditionsIgnored => "node/conditions-ignored",
+    /// `state_machine`: the session table is omitted from snapshots and recovery.
+    SessionsLeftOut => "node/sessions-left-out",
+    /// `replication`: the reply to a no-op write does not wait for the uncommitted writes that it
+    /// read.
+    SpeculativeReply => "node/speculative-reply",
+    /// `replication`: any replica answers reads as if it were the leader.
+    ReadAnywhere => "node/read-anywhere",
+    /// `replication`: a leader answers reads without checking its lease.
+    LeaseNotChecked => "node/lease-not-checked",
+    /// `router`: a write with an unknown outcome is reported as not applied.
+    TimeoutReportedAsFailure => "node/timeout-reported-as-failure",
+    /// `router`: a write is retried with a new sequence number.
+    RepeatedUnderNewNumber => "node/repeated-under-new-number",
+    /// `cluster`: a node that lost its disk reuses its old replica id.
+    OldIdentityReused => "node/old-identity-reused",
+    /// `snapshot`: a snapshot counts as installed before it is durable.
+    SnapshotBeforeFlush => "node/snapshot-before-flush",
+    /// `snapshot`: keys that are not in the snapshot survive its installation.
+    SnapshotKeepsOldKeys => "node/snapshot-keeps-old-keys",
+    /// `replication`: a write is answered when it is proposed, before it is committed.
+    ReplyBeforeCommit => "node/reply-before-commit",
+    /// `snapshot`: a replica keeps its old voter configuration after installing a snapshot.
+    SnapshotWithoutVoters => "node/snapshot-without-voters",
+    /// `snapshot`: a snapshot is installed although a checkpoint was taken after its first items
+    /// arrived, so replay will miss those items.
+    SnapshotAcrossCheckpoint => "node/snapshot-across-checkpoint",
+    /// `maintenance`: a checkpoint frees segments that gained live data while it was being taken.
+    VictimNotRechecked => "node/victim-not-asked-again",
+    /// `maintenance`: a checkpoint omits small changes made after a group's pages were written.
+    SmallChangesLeftOut => "node/small-changes-left-out",
+    /// `state_machine`: a write is applied although it was evaluated in an earlier leader's term.
+    StaleTermWriteApplied => "node/ghost-chain-applied",
+    /// `router`: if a client disconnects while its node opens a session, the session stays half
+    /// open forever.
+    SessionLeftHalfOpen => "node/opening-left-open",
+    /// `router`: the write of a disconnected client stays in flight forever, so cached replies are
+    /// never released.
+    AbandonedWriteStaysInFlight => "node/gone-client-awaited",
+    /// `state_machine`: a snapshot view does not save a key's old state before the key changes.
+    SnapshotViewNotPreserved => "node/cut-moves-on",
+    /// `snapshot`: a backup snapshot does not pin the segments that it refers to.
+    BackupNotPinned => "node/backup-not-pinned",
+    /// `snapshot`: a leader takes a backup snapshot without confirming its leadership.
+    BackupUnconfirmed => "node/backup-unconfirmed",
+    /// `snapshot`: the backup snapshot of a disconnected client is never released.
+    BackupHeldForEver => "node/backup-held-for-ever",
+    /// `cluster`: a node that was removed from the cluster keeps running.
+    RemovedNodeKeepsRunning => "node/removed-lives-on",
+    /// `replication`: a replica answers a repair request with its own value, regardless of the
+    /// version.
+    AnotherVersionGiven => "node/another-version-given",
+    /// `replication`: a value fetched from another replica is used once but not written back.
+    RepairNotPersisted => "node/mend-not-kept",
+    /// `recovery`: entries that were applied before a restart pin their segments until the process
+    /// exits.
+    AppliedHoldsSegments => "node/applied-holds-segments",
+    /// `storage`: no space is reserved for the unapplied entries that a checkpoint appends again.
+    UnappliedNotReserved => "node/unapplied-not-reserved",
+    /// `replication`: a replica answers reads without a ReadIndex request.
+    ReadIndexSkipped => "node/replica-asks-nobody",
+    /// `replication`: a replica answers a read before it has applied up to the read index.
+    ReplicaReadsEarly => "node/replica-reads-early",
+    /// `replication`: a replica that was up to date once is never considered stale.
+    ReplicaNeverStale => "node/replica-never-stale",
+    /// `replication`: a replica answers reads while a snapshot is replacing its keys.
+    ReplicaHalfInstalled => "node/replica-half-installed",
+    /// `replication`: a replica read returns older state than a leader has already returned to the
+    /// client.
+    ReplicaReadRegresses => "node/replica-unsays",
+    /// `transport`: a forwarded request whose reply is lost waits forever.
+    LostAnswerAwaited => "node/lost-answer-awaited",
+    /// `state_machine`: after a clock was ahead, a group's time stops until the wall clocks catch
+    /// up.
+    TimeStandsStill => "node/time-stands-still",
+    /// `cluster`: a node keeps the data of shards that have moved away.
+    MovedShardKept => "node/moved-shard-kept",
+    /// `replication`: a key is reported as expired by the leader's clock alone, which the next
+    /// leader may not share.
+    UnloggedExpiryServed => "node/end-not-kept",
+    /// `replication`: a leader answers a range request for all requested shards, including those it
+    /// does not lead.
+    RangeSkipsAShard => "node/range-skips-a-shard",
+    /// `snapshot`: a chunk is acknowledged before it is durable, regardless of the disk's backlog.
+    SnapshotOutrunsDisk => "node/snapshot-outruns-disk",
+    /// `server`: a node opens the data directory of another node.
+    ForeignDirectoryOpened => "node/strangers-folder-opened",
+    /// `pipeline`: a write starts before an earlier write of its connection to the same hash slot
+    /// has a log index.
+    WriteOvertakes => "node/write-overtakes",
+    /// `transport`: the first reply to a write that was sent twice is final, although the retry may
+    /// still take effect.
+    FirstAnswerCounts => "node/first-answer-counts",
+    /// `pipeline`: the later of two pipelined reads may return older state.
+    PipelinedReadRegresses => "node/read-unsays-read",
+    /// `replication`: a new leader evaluates writes before it has applied the entries of earlier
+    /// leaders.
+    EvaluatedTooEarly => "node/evaluated-too-early",
+    /// `replication`: a write that may have to be retried lets later writes of its connection
+    /// proceed.
+    SpeculativeWriteTreatedAsFinal => "node/unsure-place-counts",
+    /// `replication`: a leader does not advance its clock to the time in an entry that it proposed
+    /// without a client request.
+    OwnEntryTimeIgnored => "node/own-time-unheard",
+    /// `replication`: entries written during a snapshot transfer may be dropped before the follower
+    /// requests them.
+    LogNotPinnedDuringSnapshot => "node/state-is-never-enough",
+    /// `router`: an expired key is served until it is removed.
+    ExpiredKeyServed => "node/expired-key-served",
+    /// `state_machine`: a key that was written after `FLUSHDB` began survives with its earlier
+    /// contents.
+    RewrittenKeySpared => "node/rewritten-key-spared",
+    /// `state_machine`: a scan that has returned part of a hash slot continues with the next slot.
+    RestOfSlotSkipped => "node/rest-of-slot-skipped",
+    /// `snapshot`: the final record of a snapshot is appended late, after items of the next
+    /// snapshot.
+    InboundSnapshotsInterleave => "node/arrivals-interleave",
+    /// `snapshot`: snapshots that were abandoned for lack of space restart without reserving space.
+    SnapshotSpaceNotReserved => "node/arrivals-crowd",
+    /// `snapshot`: a follower that will need a snapshot anyway is first sent the early entries that
+    /// the log still has.
+    LogSentBeforeSnapshot => "node/replayed-in-vain",
+    /// `cache`: a read is answered before an earlier read of its connection that waits for the disk
+    /// tier.
+    CachedReadOvertakes => "node/cached-read-overtakes",
+    /// `snapshot`: a leader sends no snapshot to a follower that needs entries which the log no
+    /// longer has.
+    SnapshotNeverSent => "node/state-never-sent",
+    /// `placement`: any placement map from a peer is adopted, even an older one.
+    OldMapAdopted => "node/old-map-adopted",
+    /// `replication`: a lease is extended when the wall clock is set back.
+    LeaseByWallClock => "node/lease-by-wall-clock",
+    /// `router`: a read whose reply is late is treated as if it had started when the reply arrived.
+    LateReplyTreatedAsFresh => "node/late-taken-for-new",
+    /// `router`: a replica's reply is treated as current, although a leader has returned newer
+    /// state to the client meanwhile.
+    ReplicaReplyTreatedAsFresh => "node/caught-up-taken-for-new",
+    /// `replication`: a no-op write is answered immediately, although an earlier write of its
+    /// connection is only proposed.
+    NoOpOvertakes => "node/no-op-overtakes",
+    /// `transport`: the first DNS result is used until the process exits.
+    NameResolvedOnce => "node/name-resolved-once",
+    /// `replication`: a replica with a corrupt log reports its remaining entries to a candidate as
+    /// if they were complete.
+    DamagedEntryNacked => "node/damaged-entry-nacked",
+    /// `replication`: a replica with a corrupt log follows any leader, regardless of promises that
+    /// it may have lost.
+    LostPromiseBroken => "node/lost-promise-broken",
+    /// `recovery`: a replica treats the log before a corrupt range as complete, and may become
+    /// leader.
+    LeaderDespiteCorruption => "node/leader-despite-holes",
+    /// `replication`: applied entries stay in memory without limit for a follower that may lack
+    /// them.
+    TailKeptForEver => "node/tail-kept-for-ever",
+    /// `state_machine`: a spilled key is treated as absent.
+    SpilledKeyTreatedAsAbsent => "node/shelved-taken-for-absent",
+    /// `state_machine`: a scan skips buckets that have spilled keys.
+    SpilledKeysNotScanned => "node/shelved-not-scanned",
+    /// `replication`: a leader serves lease reads while committed entries wait for spilled keys.
+    StalledLeaseServed => "node/stalled-lease-served",
+    /// `replication`: a confirmed read does not wait for committed entries to be applied.
+    StalledReadAnswered => "node/stalled-read-answered",
+    /// `storage`: a write is rejected as soon as compaction falls behind.
+    FreeSpaceNotAwaited => "node/room-not-awaited",
+    /// `storage`: the space that a compaction cycle uses for copies is unavailable to clients until
+    /// the cycle ends.
+    CompactionStarvesPuts => "node/moves-crowd-out-puts",
+    /// `maintenance`: a compaction cycle counts as useless if it frees less than a segment or only
+    /// pinned segments.
+    CompactionGainUndercounted => "node/gains-unseen",
+
     // Raft
     /// A replica does not adopt the term of a snapshot.
     SnapshotTermIgnored => "core/snapshot-term-ignored",
@@ -303,6 +559,16 @@ impl PlantedBug {
         }
         REACHED[self as usize].store(true, Ordering::Relaxed);
         PLANTED[self as usize].load(Ordering::Relaxed)
+    }
+
+    /// Returns whether the clients of a whole cluster can observe this bug.
+    ///
+    /// They cannot observe `OutvotedElected`, because a node learns of its removal from the placement map before
+    /// it can campaign. This crate does not rely on that, and its own tests detect the bug.
+    /// `ChangeBeforeOwnCommit` is harmful only together with `JointQuorumSkipped`.
+    #[doc(hidden)]
+    pub fn shows_in_a_cluster(self) -> bool {
+        !matches!(self, PlantedBug::OutvotedElected | PlantedBug::ChangeBeforeOwnCommit)
     }
 
     /// Activates or deactivates this bug for the whole process.

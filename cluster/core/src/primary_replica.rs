@@ -26,7 +26,6 @@
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
-use self::bugs::{Bug, planted};
 use self::leases::Leases;
 pub use self::leases::{Grant, Heartbeat};
 use self::primary::PrimaryShard;
@@ -36,6 +35,8 @@ use self::saved::Restored;
 pub use self::saved::SavedCopies;
 use self::streams::Streams;
 pub use self::streams::{Ack, Batch};
+#[doc(hidden)]
+pub use crate::compat::primary_replica_bugs as bugs;
 use crate::consensus::{Micros, ReplicaId};
 use crate::paxos::timing::Timing;
 use crate::placement::PlacementMap;
@@ -44,7 +45,6 @@ use crate::placement::catalog::{
 };
 use crate::planted::PlantedBug;
 
-pub mod bugs;
 mod contacts;
 mod leases;
 mod primary;
@@ -279,7 +279,7 @@ impl Replicator {
     #[inline]
     pub fn serving(&self, id: ShardId, now: Micros) -> Option<Serving> {
         let serving = self.primaries.get(&id)?.serving();
-        let has_lease = self.leases.holds(now) || planted(Bug::OldPrimaryAnswers);
+        let has_lease = self.leases.holds(now) || PlantedBug::OldPrimaryAnswers.is_planted();
         (has_lease && serving.epoch <= self.leases.fenced_epoch()).then_some(serving)
     }
 

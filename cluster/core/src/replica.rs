@@ -47,12 +47,12 @@ use self::flushes::Flushes;
 use self::follower::VoteRequest;
 use self::leader::Leadership;
 use self::log::Log;
-use crate::bugs::{Bug, planted};
 use crate::consensus::{
     Ballot, Configuration, Effect, Entry, HardState, Input, LogIndex, Message, Micros, Recovered,
     Refusal, ReplicaId, Role, SnapshotMark, Status, Token,
 };
 use crate::paxos::timing::{Limits, Timing};
+use crate::planted::PlantedBug;
 use crate::raft::Terms;
 use crate::scramble::scramble;
 
@@ -127,7 +127,7 @@ impl Replica {
         let restarted = recovered.is_some();
         let recovered = recovered.unwrap_or_else(|| Recovered::empty(configuration));
         let mut promised = recovered.hard_state.promised;
-        if planted(Bug::BallotReusedAfterRestart) && promised.replica == id {
+        if PlantedBug::BallotReusedAfterRestart.is_planted() && promised.replica == id {
             promised = Ballot::default();
         }
 
@@ -149,7 +149,7 @@ impl Replica {
             reported_role: Role::Follower { leader: None },
         };
 
-        if restarted && !planted(Bug::BootGraceSkipped) {
+        if restarted && !PlantedBug::BootGraceSkipped.is_planted() {
             // The replica may have granted a lease just before it stopped.
             replica.lease_promised_until = now.plus(timing.lease);
         }
@@ -237,7 +237,7 @@ impl Replica {
                 self.on_promise(now, from, ballot, accepted, commit, effects);
             }
             Message::Reject { .. }
-                if self.role() == Role::Candidate && planted(Bug::RefusalCounted) =>
+                if self.role() == Role::Candidate && PlantedBug::RefusalCounted.is_planted() =>
             {
                 self.on_promise(now, from, self.promised, Vec::new(), LogIndex(0), effects);
             }

@@ -1,7 +1,7 @@
 //! Deprecated aliases of public items that were renamed after release 0.1.0.
 
+use self::bugs::Bug;
 use crate::diagnostics::buggify::BuggifyPoint;
-use crate::diagnostics::bugs::Bug;
 use crate::diagnostics::observe::Fact;
 
 /// Aliases in `api`.
@@ -149,4 +149,84 @@ impl Fact {
     pub const Reminded: Fact = Fact::LossBounded;
     #[deprecated(note = "renamed to `ExpiryNotLogged`")]
     pub const EndUnwritten: Fact = Fact::ExpiryNotLogged;
+}
+
+#[doc(hidden)]
+pub mod bugs {
+    evenkeel_core::released_bug_enum!(
+        #[repr(u32)]
+        AckBeforeFlush = 1,
+        RepeatedWriteApplied,
+        ConditionsIgnored,
+        SessionsLeftOut,
+        SpeculativeReply,
+        ReadAnywhere,
+        LeaseNotChecked,
+        TimeoutReportedAsFailure,
+        RepeatedUnderNewNumber,
+        OldIdentityReused,
+        SnapshotBeforeFlush,
+        SnapshotKeepsOldKeys,
+        ReplyBeforeCommit,
+        SnapshotWithoutVoters,
+        SnapshotAcrossCheckpoint,
+        VictimNotRechecked,
+        SmallChangesLeftOut,
+        StaleTermWriteApplied,
+        SessionLeftHalfOpen,
+        AbandonedWriteStaysInFlight,
+        SnapshotViewNotPreserved,
+        BackupNotPinned,
+        BackupUnconfirmed,
+        BackupHeldForEver,
+        RemovedNodeKeepsRunning,
+        AnotherVersionGiven,
+        RepairNotPersisted,
+        AppliedHoldsSegments,
+        UnappliedNotReserved,
+        ReadIndexSkipped,
+        ReplicaReadsEarly,
+        ReplicaNeverStale,
+        ReplicaHalfInstalled,
+        ReplicaReadRegresses,
+        LostAnswerAwaited,
+        TimeStandsStill,
+        MovedShardKept,
+        UnloggedExpiryServed,
+        RangeSkipsAShard,
+        SnapshotOutrunsDisk,
+        ForeignDirectoryOpened,
+        WriteOvertakes,
+        FirstAnswerCounts,
+        PipelinedReadRegresses,
+        EvaluatedTooEarly,
+        SpeculativeWriteTreatedAsFinal,
+        OwnEntryTimeIgnored,
+        LogNotPinnedDuringSnapshot,
+        ExpiredKeyServed,
+        RewrittenKeySpared,
+        RestOfSlotSkipped,
+        InboundSnapshotsInterleave,
+        SnapshotSpaceNotReserved,
+        LogSentBeforeSnapshot,
+        CachedReadOvertakes,
+        SnapshotNeverSent,
+        OldMapAdopted,
+        LeaseByWallClock,
+        LateReplyTreatedAsFresh,
+        ReplicaReplyTreatedAsFresh,
+        NoOpOvertakes,
+        NameResolvedOnce,
+        DamagedEntryNacked,
+        LostPromiseBroken,
+        LeaderDespiteCorruption,
+        TailKeptForEver,
+        SpilledKeyTreatedAsAbsent,
+        SpilledKeysNotScanned,
+        StalledLeaseServed,
+        StalledReadAnswered,
+        FreeSpaceNotAwaited,
+        CompactionStarvesPuts,
+        CompactionGainUndercounted
+    );
 }

@@ -80,10 +80,12 @@ mod types;
 mod warm_restart;
 mod work_memory;
 
+#[doc(hidden)]
+pub use self::compat::bugs;
 pub use self::compat::root::*;
 #[doc(hidden)]
 pub use self::diagnostics::tables;
-pub use self::diagnostics::{buggify, bugs, observe};
+pub use self::diagnostics::{buggify, observe};
 #[doc(hidden)]
 pub use self::server::{GroupState, NodeState};
 #[doc(hidden)]

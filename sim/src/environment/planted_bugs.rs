@@ -49,14 +49,12 @@ fn all() -> impl Iterator<Item = Bug> {
             })
         }};
     }
-    bugs_of!("core", evenkeel_core::bugs, module::Bug::shows_in_a_cluster)
-        .chain(bugs_of!("core", evenkeel_core::primary_replica::bugs, |_| true))
-        .chain(bugs_of!("engine", evenkeel_engine::bugs, module::Bug::shows_in_a_cluster))
-        .chain(bugs_of!("node", evenkeel_node::bugs, |_| true))
+    // These two crates cannot import the core.
+    bugs_of!("engine", evenkeel_engine::bugs, module::Bug::shows_in_a_cluster)
         .chain(bugs_of!("runtime", evenkeel_runtime::simulated::bugs, |_| true))
         .chain(PlantedBug::ALL.iter().map(|&(bug, name)| Bug {
             name: name.to_owned(),
-            shows_in_a_cluster: true,
+            shows_in_a_cluster: bug.shows_in_a_cluster(),
             was_reached: bug.was_reached(),
             set_planted: Box::new(move |is_planted| bug.set_planted(is_planted)),
         }))

@@ -4,9 +4,9 @@
 
 use alloc::vec::Vec;
 
-use super::bugs::{Bug, planted};
 use crate::consensus::{Configuration, ReplicaId};
 use crate::placement::PlacementMap;
+use crate::planted::PlantedBug;
 
 /// One node's view of a map. All lists are sorted.
 #[derive(Debug, Default)]
@@ -33,7 +33,7 @@ impl Contacts {
         self.peers = self.members.iter().copied().filter(is_peer).collect();
         self.grantors = if self.is_member(me) { map.grantors() } else { Vec::new() };
         if let Some(previous) = self.grantors.get(1)
-            && planted(Bug::FormerVotersGrantLeases)
+            && PlantedBug::FormerVotersGrantLeases.is_planted()
         {
             self.former_voters = Some(previous.clone());
         }

@@ -5,12 +5,12 @@
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
-use super::bugs::{Bug, planted};
 use super::primary::{PrimaryShard, Progress};
 use super::{Effect, Process, Replicator};
 use crate::consensus::{Micros, ReplicaId};
 use crate::placement::PlacementMap;
 use crate::placement::catalog::{Shard, ShardId};
+use crate::planted::PlantedBug;
 use crate::probes::Probe;
 
 impl Replicator {
@@ -27,7 +27,7 @@ impl Replicator {
             let stays = primary.is_some_and(|it| me.is(it) && it.epoch == epoch);
             if !stays {
                 effects.push(Effect::Deposed(*id));
-                if primary.is_none() || planted(Bug::HandoverClearsCopy) {
+                if primary.is_none() || PlantedBug::HandoverClearsCopy.is_planted() {
                     effects.push(Effect::Discard(*id));
                 }
                 self.copies.insert(*id, (me, epoch));

@@ -10,9 +10,9 @@
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
-use super::bugs::{Bug, planted};
 use super::{Effect, Process, Round};
 use crate::consensus::{Micros, ReplicaId};
+use crate::planted::PlantedBug;
 use crate::probes::Probe;
 
 /// The header of a batch of entries.
@@ -200,7 +200,7 @@ impl Streams {
             return;
         }
         let is_next = previous == stream.applied && !stream.is_broken;
-        let is_gap = previous != 0 && !is_next && !planted(Bug::GapUnnoticed);
+        let is_gap = previous != 0 && !is_next && !PlantedBug::GapUnnoticed.is_planted();
         Probe::BatchMissed.reach_if(|| is_gap);
         if is_gap && expects_resend && !stream.is_broken {
             let last = Ack { sender, round: stream.applied, map_epoch, is_gap: false };

@@ -3,7 +3,6 @@
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
-use super::bugs::{Bug, planted};
 use super::leases::Status;
 use crate::consensus::{Configuration, ReplicaId};
 use crate::placement::PlacementMap;
@@ -155,7 +154,7 @@ impl Members {
     pub(super) fn appoint(&self, node: ReplicaId, old: &Primary) -> Primary {
         let has_copy = old.in_sync.contains(node) || node == old.node && self.has_restored(old);
         Probe::LastCopyLost.reach_if(|| old.run_id != 0 && !has_copy);
-        let keeps_data = has_copy || planted(Bug::OutOfSyncReplicaPromoted);
+        let keeps_data = has_copy || PlantedBug::OutOfSyncReplicaPromoted.is_planted();
         Primary {
             node,
             run_id: self.status(node).run_id,

@@ -6,10 +6,10 @@ use alloc::vec::Vec;
 use super::leader::Leadership;
 use super::paxos::Recovery;
 use super::{Algorithm, Effects, Replica, State, quorum};
-use crate::bugs::{Bug, planted};
 use crate::consensus::{
     Ballot, Effect, Entry, LogIndex, Message, Micros, Payload, ReplicaId, Token,
 };
+use crate::planted::PlantedBug;
 use crate::probes::Probe;
 
 /// Number of extra election timeouts that a candidate waits after a failed attempt.
@@ -71,7 +71,7 @@ impl Replica {
     fn start_pre_vote(&mut self, now: Micros, effects: &mut Effects) {
         let round = self.promised.round.max(self.highest_seen.round) + 1;
         let ballot = Ballot { round, replica: self.id };
-        if planted(Bug::RejoiningNodeDeposes) {
+        if PlantedBug::RejoiningNodeDeposes.is_planted() {
             return self.become_candidate(now, ballot, false, effects);
         }
         let granted_by = BTreeSet::from([self.id]);

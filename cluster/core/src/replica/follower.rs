@@ -3,7 +3,6 @@
 use alloc::vec::Vec;
 
 use super::{Algorithm, Effects, Replica, State};
-use crate::bugs::{Bug, planted};
 use crate::consensus::{Ballot, Effect, LogIndex, Message, Micros, Payload, ReplicaId, Token};
 use crate::planted::PlantedBug;
 use crate::probes::Probe;
@@ -90,7 +89,8 @@ impl Replica {
             Algorithm::Raft => Vec::new(),
         };
         let message = Message::Promise { ballot, accepted, commit: self.log.commit() };
-        let after = if planted(Bug::PromiseBeforeFlush) { None } else { self.flushes.pending() };
+        let after =
+            if PlantedBug::PromiseBeforeFlush.is_planted() { None } else { self.flushes.pending() };
         effects.push(Effect::Send { to: from, message, after });
     }
 
@@ -196,7 +196,7 @@ impl Replica {
     fn missed_own_removal(&self, candidate: ReplicaId, commit: LogIndex) -> bool {
         !self.log.has_voter(candidate)
             && commit < self.log.commit()
-            && !planted(Bug::OutvotedElected)
+            && !PlantedBug::OutvotedElected.is_planted()
     }
 
     /// Promises a higher ballot and resets the match index to the commit index.
@@ -217,7 +217,7 @@ impl Replica {
         if ballot.replica != from {
             return BallotCheck::Stale;
         }
-        if self.compare(ballot).is_lt() && !planted(Bug::AcceptLowerBallot) {
+        if self.compare(ballot).is_lt() && !PlantedBug::AcceptLowerBallot.is_planted() {
             Probe::StaleLeaderRejected.reach();
             let message = Message::Reject { promised: self.promised };
             effects.push(Effect::Send { to: from, message, after: None });
@@ -237,7 +237,11 @@ impl Replica {
     fn send_ack(&self, leader: ReplicaId, ballot: Ballot, effects: &mut Effects) {
         assert!(self.log.commit() <= self.matched, "the match index is behind the commit index");
         let message = Message::Accepted { ballot, upto: self.matched };
-        let after = if planted(Bug::AcceptedBeforeFlush) { None } else { self.flushes.pending() };
+        let after = if PlantedBug::AcceptedBeforeFlush.is_planted() {
+            None
+        } else {
+            self.flushes.pending()
+        };
         effects.push(Effect::Send { to: leader, message, after });
     }
 
@@ -248,7 +252,8 @@ impl Replica {
             matches!(self.state, State::Follower { .. }),
             "only a follower adopts a commit index"
         );
-        let known = if planted(Bug::CommitBeyondHave) { self.log.last() } else { self.matched };
+        let known =
+            if PlantedBug::CommitBeyondHave.is_planted() { self.log.last() } else { self.matched };
         self.commit_to(commit.min(known), effects);
     }
 }

@@ -12,11 +12,11 @@ use super::progress::{Flow, Progress};
 use super::reads::Reads;
 use super::transfer::Transfer;
 use super::{Algorithm, Effects, Replica, State, quorum};
-use crate::bugs::{Bug, planted};
 use crate::consensus::{
     Ballot, Effect, Entry, LogIndex, Message, Micros, Payload, ProposalId, Refusal, ReplicaId,
     Token,
 };
+use crate::planted::PlantedBug;
 use crate::probes::Probe;
 use crate::raft::{self, Terms};
 
@@ -114,7 +114,8 @@ impl Leadership {
         if voter == id {
             return (self.round, self.rounds.back().map(|&(_, started)| started));
         }
-        let learner_as_voter = self.learner.as_ref().filter(|_| planted(Bug::LearnerCounted));
+        let learner_as_voter =
+            self.learner.as_ref().filter(|_| PlantedBug::LearnerCounted.is_planted());
         let voter = learner_as_voter.map_or(voter, |learner| learner.replica);
         let progress = self.peers.get(&voter);
         progress.map_or((0, None), |progress| (progress.round, progress.round_started))
@@ -222,7 +223,7 @@ impl Replica {
         };
         assert!(leadership.own_acked < last, "batches must be written in index order");
         leadership.own_batches.push_back((token, last));
-        if planted(Bug::LeaderVoteBeforeFlush) {
+        if PlantedBug::LeaderVoteBeforeFlush.is_planted() {
             leadership.own_persisted(token);
         }
     }
@@ -244,7 +245,7 @@ impl Replica {
         upto: LogIndex,
         effects: &mut Effects,
     ) {
-        let stale = ballot != self.promised && !planted(Bug::StaleAcceptedCounted);
+        let stale = ballot != self.promised && !PlantedBug::StaleAcceptedCounted.is_planted();
         let last = self.log.last();
         let State::Leader(leadership) = &mut self.state else { return };
         let Some(progress) = leadership.peers.get_mut(&from) else { return };
@@ -299,7 +300,8 @@ impl Replica {
         progress.round = round;
         let started = leadership.rounds.iter().rfind(|&&(number, _)| number == round);
         let started = started.map(|&(_, started)| started);
-        progress.round_started = if planted(Bug::LeaseFromReceipt) { Some(now) } else { started };
+        progress.round_started =
+            if PlantedBug::LeaseFromReceipt.is_planted() { Some(now) } else { started };
         if progress.detect_lost_ack(matched, leadership.round) {
             progress.request_ack(from, self.promised, &self.log, effects);
         }
@@ -384,7 +386,7 @@ impl Replica {
         let own_disk_lags = leadership.own_disk_lags(now, commit, timeout);
         let has_disk_problem = own_disk_lags || self.flushes.is_hung(now, timeout);
         if has_disk_problem
-            && !planted(Bug::HungLeaderBeatsOn)
+            && !PlantedBug::HungLeaderBeatsOn.is_planted()
             && self.step_down_for_successor(now, effects)
         {
             return;

@@ -7,8 +7,8 @@
 //! §5.2.)
 
 use super::{Replica, State, quorum};
-use crate::bugs::{Bug, planted};
 use crate::consensus::{Ballot, Micros, ReplicaId};
+use crate::planted::PlantedBug;
 
 impl Replica {
     /// Promises to vote only for the current leader for one lease duration from `now`.
@@ -26,7 +26,7 @@ impl Replica {
         ballot: Ballot,
         transfer: bool,
     ) -> bool {
-        if planted(Bug::VoteDuringLease) {
+        if PlantedBug::VoteDuringLease.is_planted() {
             return true;
         }
         // The lease holder itself may be re-elected.
@@ -39,18 +39,19 @@ impl Replica {
 
     pub(super) fn lease_is_valid(&self, now: Micros) -> bool {
         let State::Leader(leadership) = &self.state else { return false };
-        if planted(Bug::ReadWithoutLease) {
+        if PlantedBug::ReadWithoutLease.is_planted() {
             return true;
         }
-        let ready = leadership.noop_index <= self.log.commit() || planted(Bug::ReadBeforeOwnCommit);
-        let released = leadership.lease_released && !planted(Bug::TransferKeepsLease);
+        let ready = leadership.noop_index <= self.log.commit()
+            || PlantedBug::ReadBeforeOwnCommit.is_planted();
+        let released = leadership.lease_released && !PlantedBug::TransferKeepsLease.is_planted();
         if !ready || released {
             return false;
         }
         let sent_at = quorum::reached_in_all(&self.log, |voter| {
             leadership.round_answered_by(self.id, voter).1
         });
-        let usable = if planted(Bug::LeaseFromReceipt) {
+        let usable = if PlantedBug::LeaseFromReceipt.is_planted() {
             self.timing.lease
         } else {
             self.timing.lease_usable()

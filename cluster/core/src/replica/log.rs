@@ -13,11 +13,11 @@ use alloc::vec::Vec;
 
 use super::Algorithm;
 use crate::ascending::Ascending;
-use crate::bugs::{Bug, planted};
 use crate::consensus::{
     Configuration, Entry, LogIndex, Payload, Recovered, ReplicaId, SnapshotMark,
 };
 use crate::paxos::timing::Limits;
+use crate::planted::PlantedBug;
 use crate::raft::{Terms, term_of};
 
 /// Approximate memory overhead of an entry, in addition to its payload.
@@ -204,8 +204,11 @@ impl Log {
     pub(super) fn install(&mut self, mark: SnapshotMark) {
         assert!(self.commit < mark.slot, "the snapshot is not newer than the commit index");
         self.committed.clear();
-        let kept =
-            if planted(Bug::SnapshotDropsNewer) { self.last().max(mark.slot) } else { mark.slot };
+        let kept = if PlantedBug::SnapshotDropsNewer.is_planted() {
+            self.last().max(mark.slot)
+        } else {
+            mark.slot
+        };
         self.uncommitted.remove_below(kept.next().0);
         self.configurations.retain(|(index, _)| mark.slot < *index);
         self.committed_bytes = 0;

@@ -16,10 +16,10 @@ use alloc::vec::Vec;
 use super::leader::Leadership;
 use super::progress::Progress;
 use super::{Effects, Replica, State};
-use crate::bugs::{Bug, planted};
 use crate::consensus::{
     Configuration, Effect, LogIndex, Message, Micros, Payload, ProposalId, Refusal, ReplicaId,
 };
+use crate::planted::PlantedBug;
 use crate::probes::Probe;
 
 /// A replica that is catching up in order to become a voter.
@@ -177,7 +177,7 @@ impl Replica {
             // Tell the peer that its removal is committed, so that it stops campaigning.
             let message = Message::Heartbeat { ballot, commit, round: leadership.round };
             effects.push(Effect::Send { to, message, after: None });
-            if !planted(Bug::AcksFromNonVoters) {
+            if !PlantedBug::AcksFromNonVoters.is_planted() {
                 leadership.peers.remove(&to);
             }
         }
@@ -186,7 +186,10 @@ impl Replica {
             |voter: ReplicaId| voter == self.id || leadership.peers.contains_key(&voter);
         assert!(self.log.voters().all(is_tracked), "a voter is not tracked as a peer");
         let serves = leadership.noop_index <= commit;
-        if is_configuration_committed && !is_voter && serves && !planted(Bug::RemovedLeaderServesOn)
+        if is_configuration_committed
+            && !is_voter
+            && serves
+            && !PlantedBug::RemovedLeaderServesOn.is_planted()
         {
             Probe::RemovedLeaderStepsDown.reach();
             // Send the commit index to the voters before they campaign.
@@ -198,7 +201,9 @@ impl Replica {
 
     fn check_change(&self, configuration: &Configuration) -> Option<Refusal> {
         let State::Leader(leadership) = &self.state else { return None };
-        if self.log.commit() < leadership.noop_index && !planted(Bug::ChangeBeforeOwnCommit) {
+        if self.log.commit() < leadership.noop_index
+            && !PlantedBug::ChangeBeforeOwnCommit.is_planted()
+        {
             return Some(Refusal::Busy); // No entry of this ballot is committed yet.
         }
         let current = self.log.configuration();
@@ -218,7 +223,9 @@ impl Replica {
     pub(super) fn proposal_redirect(&self) -> Option<Option<ReplicaId>> {
         let is_removed = !self.is_voter() && self.log.is_configuration_committed();
         match &self.state {
-            State::Leader(_) if is_removed && !planted(Bug::RemovedLeaderServesOn) => Some(None),
+            State::Leader(_) if is_removed && !PlantedBug::RemovedLeaderServesOn.is_planted() => {
+                Some(None)
+            }
             State::Leader(leadership) => {
                 leadership.transfer.as_ref().map(|transfer| Some(transfer.to))
             }

@@ -9,8 +9,8 @@ use alloc::vec::Vec;
 
 use super::Replica;
 use super::log::Log;
-use crate::bugs::{Bug, planted};
 use crate::consensus::{Ballot, Configuration, Entry, LogIndex, Payload};
+use crate::planted::PlantedBug;
 use crate::probes::Probe;
 
 /// The entries that a candidate knows beyond its commit index. In Raft they remain its own.
@@ -37,7 +37,7 @@ impl Recovery {
     ) -> bool {
         let committed = accepted.iter().filter(|entry| known < entry.slot && entry.slot <= commit);
         let complete = committed.count() as u64 == commit.0.saturating_sub(known.0);
-        if !complete && !planted(Bug::ChosenHoleFilled) {
+        if !complete && !PlantedBug::ChosenHoleFilled.is_planted() {
             return false;
         }
         for entry in accepted {
@@ -45,7 +45,7 @@ impl Recovery {
             Probe::PromisesDiffer.reach_if(|| {
                 self.found.get(&entry.slot).is_some_and(|it| it.payload != entry.payload)
             });
-            if newer || planted(Bug::ValueFromWrongBallot) {
+            if newer || PlantedBug::ValueFromWrongBallot.is_planted() {
                 self.found.insert(entry.slot, entry);
             }
         }
@@ -58,12 +58,13 @@ impl Replica {
     /// A lagging candidate can win and recover the missing entries from the promises, but up-to-date
     /// replicas are preferred. It gets a pre-vote only after this replica's own attempt has failed.
     pub(super) fn is_preferred(&self, last: LogIndex) -> bool {
-        self.log.commit() <= last || self.election_failed && !planted(Bug::PreVoteDeadlock)
+        self.log.commit() <= last
+            || self.election_failed && !PlantedBug::PreVoteDeadlock.is_planted()
     }
 
     /// Returns true if all accepted entries from `first` on are still in memory.
     pub(super) fn can_report_from(&self, first: LogIndex) -> bool {
-        self.log.base() < first || planted(Bug::ChosenHoleFilled)
+        self.log.base() < first || PlantedBug::ChosenHoleFilled.is_planted()
     }
 
     /// Returns the latest committed configuration and every later one that phase 1 recovered.
@@ -87,7 +88,7 @@ impl Replica {
         let last_found = found.last_key_value().map_or(LogIndex(0), |(&index, _)| index);
         let noop_index = last_found.max(committed).max(self.log.commit()).next();
         let entry = |index| match found.remove(&index) {
-            Some(old) if planted(Bug::GhostEntryRevived) => old,
+            Some(old) if PlantedBug::GhostEntryRevived.is_planted() => old,
             old => self.new_entry(index, old.map_or(Payload::Noop, |old| old.payload)),
         };
         (self.log.commit().next().0..=noop_index.0).map(LogIndex).map(entry).collect()

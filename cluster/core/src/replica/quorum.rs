@@ -10,8 +10,8 @@ use alloc::collections::BTreeSet;
 
 use super::leader::Leadership;
 use super::log::Log;
-use crate::bugs::{Bug, planted};
 use crate::consensus::{Configuration, LogIndex, ReplicaId};
+use crate::planted::PlantedBug;
 
 /// Returns the highest value that a majority of the voters has reached.
 pub(super) fn reached<T: Ord + Copy>(
@@ -49,7 +49,7 @@ pub(super) fn agreed(configuration: &Configuration, agreed: &BTreeSet<ReplicaId>
 pub(super) fn committed(log: &Log, leadership: &Leadership, id: ReplicaId) -> LogIndex {
     let mut committed = LogIndex(u64::MAX);
     for (index, configuration) in required_configurations(log) {
-        let acked_by_quorum = if planted(Bug::AcksFromNonVoters) {
+        let acked_by_quorum = if PlantedBug::AcksFromNonVoters.is_planted() {
             reached_by(majority(configuration), leadership.acked(id).map(|(_, index)| index))
         } else {
             reached(configuration, |voter| leadership.acked_by(id, voter))
@@ -62,14 +62,17 @@ pub(super) fn committed(log: &Log, leadership: &Leadership, id: ReplicaId) -> Lo
 
 /// Returns each configuration whose quorum is required, with the first index that it applies to.
 fn required_configurations(log: &Log) -> impl Iterator<Item = (LogIndex, &Configuration)> {
-    let skipped =
-        if planted(Bug::JointQuorumSkipped) { log.active_configurations().count() - 1 } else { 0 };
+    let skipped = if PlantedBug::JointQuorumSkipped.is_planted() {
+        log.active_configurations().count() - 1
+    } else {
+        0
+    };
     log.active_configurations().skip(skipped)
 }
 
 fn majority(configuration: &Configuration) -> usize {
     let majority = configuration.majority();
-    if planted(Bug::CommitWithMinority) { (majority - 1).max(1) } else { majority }
+    if PlantedBug::CommitWithMinority.is_planted() { (majority - 1).max(1) } else { majority }
 }
 
 /// Returns the highest value that at least `needed` of `values` reach.

@@ -4,8 +4,8 @@
 use alloc::collections::VecDeque;
 
 use super::{Effects, Replica, State, quorum};
-use crate::bugs::{Bug, planted};
 use crate::consensus::{Effect, LogIndex, Micros, ReadBasis, ReadId, Refusal};
+use crate::planted::PlantedBug;
 
 /// Reads that are waiting for confirmation, oldest first.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
@@ -50,10 +50,14 @@ impl Replica {
         if self.limits.reads_waiting_max <= leadership.reads.waiting.len() as u64 {
             return effects.push(Effect::ReadRefused(read, Refusal::Busy));
         }
-        let next_round =
-            if planted(Bug::ReadIndexUsesOldRound) { confirmed } else { leadership.round + 1 };
+        let next_round = if PlantedBug::ReadIndexUsesOldRound.is_planted() {
+            confirmed
+        } else {
+            leadership.round + 1
+        };
         let index = index.max(leadership.noop_index);
-        let index = if planted(Bug::ReadBeforeOwnCommit) { self.log.commit() } else { index };
+        let index =
+            if PlantedBug::ReadBeforeOwnCommit.is_planted() { self.log.commit() } else { index };
         leadership.reads.waiting.push_back(Waiting { read, round: next_round, index });
         self.serve_reads(now, effects);
     }
@@ -74,7 +78,7 @@ impl Replica {
         let confirmed = self.confirmed_round();
         let commit = self.log.commit();
         let State::Leader(leadership) = &mut self.state else { return };
-        let ready = leadership.noop_index <= commit || planted(Bug::ReadBeforeOwnCommit);
+        let ready = leadership.noop_index <= commit || PlantedBug::ReadBeforeOwnCommit.is_planted();
         while let Some(oldest) = leadership.reads.waiting.front() {
             if !ready || confirmed < oldest.round {
                 break;

@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
+use evenkeel_core::planted::PlantedBug;
 use evenkeel_engine::ValueType;
 use evenkeel_engine::flash::{
     Candidate, Event, Flash, Found, KeyFilter, KeyHash, PART_COUNT, Position, ReadTicket, Status,
@@ -25,7 +26,6 @@ use tokio::sync::oneshot;
 use self::dirty::DirtyKeys;
 use self::fetched::Changes;
 use crate::context::NodeContext;
-use crate::diagnostics::bugs::{Bug, planted};
 use crate::request::pipeline::PipelineOrder;
 use crate::types::collection::pack;
 
@@ -356,5 +356,5 @@ impl DiskTier {
 }
 
 fn reads_overtake() -> bool {
-    planted(Bug::CachedReadOvertakes)
+    PlantedBug::CachedReadOvertakes.is_planted()
 }

@@ -15,6 +15,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 use evenkeel_core::consensus::ReplicaId;
 use evenkeel_core::placement::PlacementMap;
+use evenkeel_core::planted::PlantedBug;
 use evenkeel_runtime as runtime;
 use evenkeel_runtime::net::TcpStream;
 use evenkeel_wire::peer::Message as Frame;
@@ -22,7 +23,6 @@ use evenkeel_wire::peer::messages::{Join, JoinReply, KnownMember};
 
 use crate::cluster::membership::{ADMISSION_NEEDS_QUORUM, is_unknown_node};
 use crate::config::{ClusterConfig, Endpoint, Lookup, Member, NodeConfig};
-use crate::diagnostics::bugs::{Bug, planted};
 use crate::diagnostics::conditions::{ConditionKind, ConditionTracker, Finding, quoted};
 use crate::error::NodeError;
 use crate::placement::{bootstrap_token, initial_map, initial_map_at, initial_replica_id};
@@ -140,7 +140,9 @@ async fn determine_identity(
     loop {
         let (verdict, earliest_map) = query_all(config, &mut others).await;
         let verdict = match verdict {
-            Verdict::MustJoin if planted(Bug::OldIdentityReused) => Verdict::InitialMember,
+            Verdict::MustJoin if PlantedBug::OldIdentityReused.is_planted() => {
+                Verdict::InitialMember
+            }
             verdict => verdict,
         };
 

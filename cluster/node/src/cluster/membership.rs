@@ -17,11 +17,11 @@ use evenkeel_core::placement::catalog::{
     CatalogCommand, Change, Mode, NodeProfile, VERSION_PROFILES,
 };
 use evenkeel_core::placement::{MapCommand, PlacementMap};
+use evenkeel_core::planted::PlantedBug;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::peer::messages::{Join, JoinReply};
 
 use crate::context::{NodeContext, PLACEMENT_GROUP};
-use crate::diagnostics::bugs::{Bug, planted};
 use crate::diagnostics::conditions::{ConditionKind, Finding, quoted};
 use crate::diagnostics::recent::RecentEvents;
 use crate::error::FatalError;
@@ -199,7 +199,8 @@ impl Membership {
                 self.removed_us.set(Some(now));
             }
             Some(since)
-                if since + REMOVED_GRACE_US < now && !planted(Bug::RemovedNodeKeepsRunning) =>
+                if since + REMOVED_GRACE_US < now
+                    && !PlantedBug::RemovedNodeKeepsRunning.is_planted() =>
             {
                 runtime::process::give_up_with(FatalError::Removed {
                     name: self.context.config().name.clone(),

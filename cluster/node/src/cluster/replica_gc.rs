@@ -16,12 +16,12 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use evenkeel_core::consensus::LogIndex;
+use evenkeel_core::planted::PlantedBug;
 use evenkeel_runtime as runtime;
 
 use crate::api::NodeStatus;
 use crate::cluster::admin::Admin;
 use crate::context::NodeContext;
-use crate::diagnostics::bugs::{Bug, planted};
 use crate::placement::Placement;
 use crate::replication::Groups;
 use crate::snapshot::SnapshotReceiver;
@@ -62,7 +62,7 @@ impl ReplicaGc {
     /// Starts a round that discards each moved shard once its new voters have caught up.
     pub(crate) fn collect_moved_shards(self: &Rc<Self>) {
         let shard_groups = self.context.groups();
-        if planted(Bug::MovedShardKept)
+        if PlantedBug::MovedShardKept.is_planted()
             || !shard_groups.clone().any(|number| self.has_moved_away(number))
         {
             return;

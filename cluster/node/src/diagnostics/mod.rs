@@ -1,7 +1,6 @@
-//! Status counters, conditions, and the simulator's hooks: observations, buggify points and planted bugs.
+//! Status counters, conditions, and the simulator's hooks: observations and buggify points.
 
 pub mod buggify;
-pub mod bugs;
 pub(crate) mod conditions;
 pub(crate) mod counters;
 pub(crate) mod latency;

@@ -15,6 +15,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use evenkeel_core::consensus::Configuration;
+use evenkeel_core::planted::PlantedBug;
 use evenkeel_core::probes::Probe;
 use evenkeel_engine::compaction::{self, Plan};
 use evenkeel_engine::limits::RECORD_OVERHEAD_MAX;
@@ -27,7 +28,6 @@ use evenkeel_runtime as runtime;
 use crate::api::NodeStatus;
 use crate::context::{DEFAULT_ID, NodeContext, PLACEMENT_GROUP, Shards};
 use crate::diagnostics::buggify::{BuggifyPoint, buggify, buggify_at};
-use crate::diagnostics::bugs::{Bug, planted};
 use crate::placement::{KnownMembers, Placement};
 use crate::replication::{Group, Groups, PaxosKeyspaces};
 use crate::snapshot::SnapshotReceiver;
@@ -160,8 +160,10 @@ impl Checkpointer {
 
             // Recovery reads the group's current pages and the values that they refer to, even if
             // those become obsolete later. Their segments must stay.
-            let is_referenced =
-                |victim| self.storage.holds_live_bytes(victim) && !planted(Bug::VictimNotRechecked);
+            let is_referenced = |victim| {
+                self.storage.holds_live_bytes(victim)
+                    && !PlantedBug::VictimNotRechecked.is_planted()
+            };
             if !victims.is_empty() {
                 let page_segments = self.page_segments(number);
                 victims.retain(|victim| !page_segments.contains(victim) && !is_referenced(*victim));
@@ -181,7 +183,7 @@ impl Checkpointer {
         let unapplied = self.groups.unapplied_segments();
         let is_needed =
             |victim: &u32| self.storage.holds_live_bytes(*victim) || unapplied.contains(victim);
-        victims.retain(|victim| !is_needed(victim) || planted(Bug::VictimNotRechecked));
+        victims.retain(|victim| !is_needed(victim) || PlantedBug::VictimNotRechecked.is_planted());
         Probe::SegmentsFreed.reach_if(|| !victims.is_empty());
 
         let cold_upto = self.storage.engine().cold_appended();
@@ -257,7 +259,8 @@ impl Checkpointer {
         let mut pages = Vec::new();
         if number != PLACEMENT_GROUP {
             let slots = self.context.slots_of(number);
-            let size_min = if planted(Bug::SmallChangesLeftOut) { AHEAD_SIZE_MIN } else { 0 };
+            let size_min =
+                if PlantedBug::SmallChangesLeftOut.is_planted() { AHEAD_SIZE_MIN } else { 0 };
             self.write_pages(number, |store, append| store.write_pages(&slots, size_min, append))?;
 
             let store = self.storage.store_of(number);

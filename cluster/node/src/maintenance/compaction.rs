@@ -7,6 +7,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
+use evenkeel_core::planted::PlantedBug;
 use evenkeel_engine::compaction::{self, Plan, Planner, WriteReserve};
 use evenkeel_engine::{EngineError, Piece};
 use evenkeel_runtime as runtime;
@@ -14,7 +15,6 @@ use evenkeel_runtime as runtime;
 use crate::api::NodeStatus;
 use crate::context::NodeContext;
 use crate::diagnostics::buggify::{BuggifyPoint, buggify_sometimes};
-use crate::diagnostics::bugs::{Bug, planted};
 use crate::maintenance::checkpoint::Checkpointer;
 use crate::snapshot::SnapshotReceiver;
 use crate::storage::{Quota, Storage};
@@ -265,7 +265,8 @@ impl Compactor {
         let engine = self.storage.engine();
         let uncounted =
             engine.cold_free_space() + engine.retired_count() as u64 * engine.segment_size();
-        let uncounted = if planted(Bug::CompactionGainUndercounted) { 0 } else { uncounted };
+        let uncounted =
+            if PlantedBug::CompactionGainUndercounted.is_planted() { 0 } else { uncounted };
         self.quota
             .headroom()
             .to_move

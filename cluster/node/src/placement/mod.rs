@@ -11,6 +11,7 @@ use evenkeel_core::consensus::{Configuration, ReplicaId};
 use evenkeel_core::placement::catalog::{CatalogCommand, Change, Mode, VERSION_SUPPORTED};
 use evenkeel_core::placement::domains::{self, Colocation};
 use evenkeel_core::placement::{MapCommand, MapError, NodeInfo, PlacementMap};
+use evenkeel_core::planted::PlantedBug;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::error::{ErrorKind, RequestError};
 use evenkeel_wire::peer::Message as Frame;
@@ -22,7 +23,6 @@ use self::initial::first_voters;
 use self::route::Routes;
 use crate::api::Liveness;
 use crate::context::{DEFAULT_ID, NodeContext, Shards, keyspace_of, now, shard_of};
-use crate::diagnostics::bugs::{Bug, planted};
 use crate::error::FatalError;
 use crate::gossip::Gossip;
 use crate::protocol_events::ProtocolEvent;
@@ -166,7 +166,8 @@ impl Placement {
     /// Replaces the map if `newer` has a higher epoch.
     pub(crate) fn adopt_map(&self, newer: PlacementMap) {
         let mut map = self.map.borrow_mut();
-        if map.epoch() < newer.epoch() || newer.epoch() < map.epoch() && planted(Bug::OldMapAdopted)
+        if map.epoch() < newer.epoch()
+            || newer.epoch() < map.epoch() && PlantedBug::OldMapAdopted.is_planted()
         {
             tracing::info!(epoch = newer.epoch(), "adopted a newer placement map");
             Names::of(&map).log_changes(&newer);

@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use evenkeel_core::consensus::{Ballot, LogIndex, ReplicaId};
 use evenkeel_core::placement::PlacementMap;
+use evenkeel_core::planted::PlantedBug;
 use evenkeel_core::raft;
 use evenkeel_engine::store::Store;
 use evenkeel_engine::{DamagedRange, Location, Record, RecordKind, Replay, StoredPayload};
@@ -20,7 +21,6 @@ pub(crate) use self::group::RecoveredGroup;
 use self::group::restore_page;
 use crate::context::{DEFAULT_ID, PLACEMENT_GROUP, Shards, keyspace_of};
 use crate::diagnostics::buggify::{BuggifyPoint, buggify_at};
-use crate::diagnostics::bugs::{Bug, planted};
 use crate::encoding::entry;
 use crate::placement;
 use crate::recovery::replay_stores::ReplayStores;
@@ -210,7 +210,7 @@ impl<'a> Recovery<'a> {
                 self.has_incomplete_index = true;
                 *group = RecoveredGroup { promised: group.promised, ..RecoveredGroup::default() };
             }
-            if !planted(Bug::LeaderDespiteCorruption) {
+            if !PlantedBug::LeaderDespiteCorruption.is_planted() {
                 group.machine.discarded_upto = fencing::UNKNOWN_LOSS;
             }
         }

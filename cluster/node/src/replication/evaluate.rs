@@ -7,6 +7,7 @@ use std::ops::Range;
 use std::rc::Rc;
 
 use bytes::Bytes;
+use evenkeel_core::planted::PlantedBug;
 use evenkeel_engine::batch::operation_size_max;
 use evenkeel_engine::store::Store;
 use evenkeel_wire::peer::pubsub::Change;
@@ -15,7 +16,6 @@ use evenkeel_wire::reply::Reply;
 pub(super) use self::entries::{Entries, encode};
 use crate::command::{Invocation, OwnedInvocation};
 use crate::context::{Feature, NodeContext, ScriptClock, keyspace_of, shard_of};
-use crate::diagnostics::bugs::{Bug, planted};
 use crate::diagnostics::observe::{Fact, observe};
 use crate::encoding::bounds::Bounds;
 use crate::encoding::transaction::Record;
@@ -289,7 +289,7 @@ impl Evaluator {
             observe(self.context.replica(), request.group, || Fact::ExpiryNotLogged);
             return true;
         }
-        !evaluated.sees_unlogged_expiry || planted(Bug::UnloggedExpiryServed)
+        !evaluated.sees_unlogged_expiry || PlantedBug::UnloggedExpiryServed.is_planted()
     }
 
     /// Records the keys that a request has found, in a keyspace that spares them from eviction.

@@ -10,8 +10,8 @@
 //! that know those entries to be committed.
 
 use evenkeel_core::consensus::{Input, LogIndex, Message};
+use evenkeel_core::planted::PlantedBug;
 
-use crate::diagnostics::bugs::{Bug, planted};
 use crate::replication::group::Group;
 
 /// The value of `StateMachine::discarded_upto` while it is unknown which entries were lost.
@@ -70,14 +70,16 @@ impl Group {
         if !self.is_missing_accepted_entries() && !self.is_receiving_copy() {
             return false;
         }
-        let nacks = self.has_unknown_loss() && planted(Bug::DamagedEntryNacked);
+        let nacks = self.has_unknown_loss() && PlantedBug::DamagedEntryNacked.is_planted();
         match input {
             Input::Tick | Input::Transfer(_) => true,
             Input::Receive {
                 message: Message::PrePrepare { .. } | Message::Prepare { .. },
                 ..
             } if nacks => false,
-            Input::Receive { .. } if self.awaits_fence() && !planted(Bug::LostPromiseBroken) => {
+            Input::Receive { .. }
+                if self.awaits_fence() && !PlantedBug::LostPromiseBroken.is_planted() =>
+            {
                 true
             }
             Input::Receive { message, .. } => match message {

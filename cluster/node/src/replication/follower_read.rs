@@ -21,6 +21,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use evenkeel_core::consensus::{Ballot, Input, LogIndex, ReplicaId};
+use evenkeel_core::planted::PlantedBug;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::reply::Reply;
 use tokio::sync::{Notify, oneshot};
@@ -28,7 +29,6 @@ use tokio::sync::{Notify, oneshot};
 use crate::api::NodeStatus;
 use crate::context::NodeContext;
 use crate::diagnostics::buggify::{BuggifyPoint, buggify};
-use crate::diagnostics::bugs::{Bug, planted};
 use crate::diagnostics::counters::count;
 use crate::replication::evaluate::Evaluator;
 use crate::replication::fetch::ValueFetcher;
@@ -163,7 +163,7 @@ impl FollowerReads {
             self.time_if_fresh(&self.groups.get(request.group), last_remote_reply_us);
         let time_ms = match fresh_time_ms {
             Some(time_ms) => time_ms,
-            None if planted(Bug::ReadIndexSkipped) => 0,
+            None if PlantedBug::ReadIndexSkipped.is_planted() => 0,
             None => self.join_next_query(request.group)?.await.ok()?,
         };
 
@@ -299,7 +299,7 @@ impl FollowerReads {
         loop {
             let applied_notify = {
                 let group = self.groups.get(number);
-                if index <= group.machine.applied || planted(Bug::ReplicaReadsEarly) {
+                if index <= group.machine.applied || PlantedBug::ReplicaReadsEarly.is_planted() {
                     return;
                 }
                 Rc::clone(&group.follower_state.applied_notify)
@@ -331,10 +331,11 @@ impl FollowerState {
     /// ago, after `last_remote_reply_us` and after the last leadership change.
     fn time_within(&self, now: Moment, age_us_max: u64, last_remote_reply_us: u64) -> Option<u64> {
         let Freshness { sent_at, time_ms } = self.freshness?;
-        let is_fresh = now.since_us(sent_at) < age_us_max || planted(Bug::ReplicaNeverStale);
+        let is_fresh =
+            now.since_us(sent_at) < age_us_max || PlantedBug::ReplicaNeverStale.is_planted();
         let last_reply_us = last_remote_reply_us.max(self.leadership_changed_us);
         let predates_reply =
-            sent_at.monotonic_us <= last_reply_us && !planted(Bug::ReplicaReadRegresses);
+            sent_at.monotonic_us <= last_reply_us && !PlantedBug::ReplicaReadRegresses.is_planted();
         (is_fresh && !predates_reply).then_some(time_ms)
     }
 
@@ -375,7 +376,7 @@ impl ReadIndex {
 /// Whether the group's keys are being replaced, so that they are neither the old state nor the new
 /// one.
 fn is_half_installed(group: &Group) -> bool {
-    group.installing && !planted(Bug::ReplicaHalfInstalled)
+    group.installing && !PlantedBug::ReplicaHalfInstalled.is_planted()
 }
 
 #[cfg(test)]

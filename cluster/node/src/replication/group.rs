@@ -21,7 +21,6 @@ use tokio::sync::{Notify, oneshot};
 
 use super::leader::large_write::LargeWrite;
 use crate::context::{MajorityClock, NodeContext};
-use crate::diagnostics::bugs::{Bug, planted};
 use crate::encoding::bounds::Bounds;
 use crate::encoding::entry::LeaderTerm;
 use crate::leases::Leases;
@@ -238,10 +237,13 @@ impl Group {
 
     /// Whether a read may be served from the applied state at `now` without asking a quorum.
     pub(crate) fn lease_holds(&self, now: Micros) -> bool {
-        let wall_clock_lag_us =
-            if planted(Bug::LeaseByWallClock) { self.clock.wall_clock_lag_us() } else { 0 };
+        let wall_clock_lag_us = if PlantedBug::LeaseByWallClock.is_planted() {
+            self.clock.wall_clock_lag_us()
+        } else {
+            0
+        };
         self.is_leader()
-            && (!self.is_stalled() || planted(Bug::StalledLeaseServed))
+            && (!self.is_stalled() || PlantedBug::StalledLeaseServed.is_planted())
             && self.core.lease_holds(Micros(now.0.saturating_sub(wall_clock_lag_us)))
     }
 

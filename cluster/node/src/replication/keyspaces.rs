@@ -13,11 +13,11 @@ use std::rc::Rc;
 
 use evenkeel_core::consensus::{HardState, LogIndex, Recovered, SnapshotMark};
 use evenkeel_core::placement::catalog::KeyspaceId;
+use evenkeel_core::planted::PlantedBug;
 use evenkeel_engine::limits::RECORD_OVERHEAD_MAX;
 use evenkeel_runtime as runtime;
 
 use crate::context::{NodeContext, PLACEMENT_GROUP, Shards};
-use crate::diagnostics::bugs::{Bug, planted};
 use crate::diagnostics::observe::{Fact, observe};
 use crate::placement::Placement;
 use crate::replication::{Group, Groups, UNKNOWN_LOSS, Unapplied, build_core};
@@ -112,7 +112,7 @@ impl PaxosKeyspaces {
     /// Returns whether all durable keyspaces of the map are open afterwards.
     fn open_new(&self) -> bool {
         let map = self.placement.map();
-        let is_lost = self.may_have_lost.get() && !planted(Bug::LeaderDespiteCorruption);
+        let is_lost = self.may_have_lost.get() && !PlantedBug::LeaderDespiteCorruption.is_planted();
         let mut encoded_map = Some(|| map.encode());
 
         let durable = map.catalog().keyspaces().iter().filter(|entry| entry.mode.is_durable());

@@ -5,10 +5,10 @@ use std::cell::Cell;
 use std::time::Duration;
 
 use evenkeel_core::consensus::LogIndex;
+use evenkeel_core::planted::PlantedBug;
 use evenkeel_runtime as runtime;
 use tokio::sync::Notify;
 
-use crate::diagnostics::bugs::{Bug, planted};
 use crate::storage::Quota;
 
 /// A follower that has needed no entries for this long has caught up or is gone.
@@ -48,7 +48,7 @@ impl LaggingFollower {
     }
 
     pub(crate) fn retained_from(&self) -> Option<LogIndex> {
-        self.retained_from.get().filter(|_| !planted(Bug::LogNotPinnedDuringSnapshot))
+        self.retained_from.get().filter(|_| !PlantedBug::LogNotPinnedDuringSnapshot.is_planted())
     }
 
     /// Waits for the next request and returns its first index. `is_behind` returns whether an

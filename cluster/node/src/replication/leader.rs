@@ -13,6 +13,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use evenkeel_core::consensus::{Input, LogIndex, Micros, Refusal, ReplicaId};
+use evenkeel_core::planted::PlantedBug;
 use evenkeel_core::probes::Probe;
 use evenkeel_engine::batch::BatchBuilder;
 use evenkeel_wire::error::ErrorKind;
@@ -24,7 +25,6 @@ use crate::api::NodeStatus;
 use crate::command::Invocation;
 use crate::config::NODE_COUNT_MAX_OLD;
 use crate::context::{NodeContext, keyspace_of, now};
-use crate::diagnostics::bugs::{Bug, planted};
 use crate::diagnostics::counters::count;
 use crate::diagnostics::observe::{Fact, observe};
 use crate::encoding::entry::{self, Conditions, RequestId, WriteContext};
@@ -137,7 +137,7 @@ impl Leader {
         let group = &mut *group;
 
         let is_read = request.request_id.is_none() && matches!(request.task, Task::Command(_));
-        let skips_leader_check = is_read && planted(Bug::ReadAnywhere);
+        let skips_leader_check = is_read && PlantedBug::ReadAnywhere.is_planted();
         if skips_leader_check
             && let Ok(Some(reply)) = self.evaluator.read(group, request, fetched, group.time_ms())
         {
@@ -338,7 +338,9 @@ impl Leader {
                 {
                     group.locks.on_proposed(&group.machine.transactions, *result, *record);
                 }
-                if planted(Bug::ReplyBeforeCommit) && matches!(attempt, Attempt::Proposed { .. }) {
+                if PlantedBug::ReplyBeforeCommit.is_planted()
+                    && matches!(attempt, Attempt::Proposed { .. })
+                {
                     return Attempt::Answered(evaluated.reply);
                 }
                 attempt
@@ -401,7 +403,7 @@ impl Leader {
         time_ms: u64,
         proposal: Proposal<'_>,
     ) -> Attempt<LogIndex> {
-        if !(planted(Bug::OwnEntryTimeIgnored) && proposal.writes.is_empty()) {
+        if !(PlantedBug::OwnEntryTimeIgnored.is_planted() && proposal.writes.is_empty()) {
             group.clock.observe(time_ms, now().0);
         }
         self.propose(group, proposal)
@@ -480,7 +482,8 @@ impl Leader {
             Err(Refusal::NotLeader { leader }) => Attempt::Unserved(Unserved::NotLeader(leader)),
             Err(_) => Attempt::Unserved(Unserved::Busy),
             Ok(index) => {
-                let may_fail = !is_final && !planted(Bug::SpeculativeWriteTreatedAsFinal);
+                let may_fail =
+                    !is_final && !PlantedBug::SpeculativeWriteTreatedAsFinal.is_planted();
                 let is_final =
                     !may_fail && group.proposals.has_no_speculation(group.machine.applied);
                 if may_fail && !writes.is_empty() {
@@ -529,7 +532,7 @@ impl Leader {
         if confirmed {
             return Attempt::Answered(reply);
         }
-        if group.lease_holds(start) || planted(Bug::LeaseNotChecked) {
+        if group.lease_holds(start) || PlantedBug::LeaseNotChecked.is_planted() {
             self.observe_lease(group);
             return Attempt::Answered(reply);
         }
@@ -548,7 +551,7 @@ impl Leader {
         // conditions, and later writes of its pipeline would overtake its retry. A quorum
         // confirmation completes only after those entries are applied.
         let is_early = !confirmed && group.machine.applied.0 < group.term.start_index;
-        if is_early && !planted(Bug::EvaluatedTooEarly) {
+        if is_early && !PlantedBug::EvaluatedTooEarly.is_planted() {
             return Some(self.confirm(group));
         }
         match group.machine.sessions.lookup(request_id) {
@@ -572,10 +575,10 @@ impl Leader {
         // time-advance entry would run after later commands of its pipeline.
         let depends_on_expiry = request.request_id.is_some()
             && !self.evaluator.is_valid_after_failover(request, evaluated)
-            && !planted(Bug::SpeculativeWriteTreatedAsFinal);
-        let is_behind = request.has_earlier_write && !planted(Bug::NoOpOvertakes);
+            && !PlantedBug::SpeculativeWriteTreatedAsFinal.is_planted();
+        let is_behind = request.has_earlier_write && !PlantedBug::NoOpOvertakes.is_planted();
         let needs_log = evaluated.speculative || request.is_retry || is_behind || depends_on_expiry;
-        needs_log && !planted(Bug::SpeculativeReply)
+        needs_log && !PlantedBug::SpeculativeReply.is_planted()
             || evaluated.new_bounds.is_some()
             || evaluated.record.is_some()
     }

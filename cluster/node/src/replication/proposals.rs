@@ -3,11 +3,11 @@
 use bytes::Bytes;
 use evenkeel_core::ascending::Ascending;
 use evenkeel_core::consensus::LogIndex;
+use evenkeel_core::planted::PlantedBug;
 use evenkeel_engine::batch::{Batch, Operation};
 use evenkeel_wire::peer::pubsub::Change;
 use tokio::sync::oneshot;
 
-use crate::diagnostics::bugs::{Bug, planted};
 use crate::evaluation::Write;
 use crate::state_machine::{Outcome, Overlay, PendingWrite};
 
@@ -123,7 +123,7 @@ impl Proposals {
     /// Whether no pending write can fail without a leader change, so that a new proposal can rely
     /// on all of them.
     pub(super) fn has_no_speculation(&self, applied: LogIndex) -> bool {
-        self.speculative_index <= applied || planted(Bug::SpeculativeWriteTreatedAsFinal)
+        self.speculative_index <= applied || PlantedBug::SpeculativeWriteTreatedAsFinal.is_planted()
     }
 
     pub(super) fn set_barrier(&mut self, index: LogIndex) {

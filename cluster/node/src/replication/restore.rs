@@ -2,6 +2,7 @@
 
 use evenkeel_core::consensus::{Configuration, Input, Recovered};
 use evenkeel_core::paxos::timing::Limits;
+use evenkeel_core::planted::PlantedBug;
 use evenkeel_core::probes::Probe;
 use evenkeel_core::raft::Terms;
 use evenkeel_core::replica::{Algorithm, Effects, Replica};
@@ -9,7 +10,6 @@ use evenkeel_runtime::memory::scaled;
 
 use crate::context::{DEFAULT_ID, NodeContext, keyspace_of, now};
 use crate::diagnostics::buggify::{BuggifyPoint, buggify};
-use crate::diagnostics::bugs::{Bug, planted};
 
 /// Maximum size of the applied entries that a group keeps in memory for followers that lag
 /// slightly.
@@ -38,7 +38,7 @@ pub(crate) fn build_core(
         _ => RETAINED_BYTES_CATALOG_MAX,
     };
     let retained_count_max = match config.retained_max {
-        _ if planted(Bug::TailKeptForEver) => u64::MAX,
+        _ if PlantedBug::TailKeptForEver.is_planted() => u64::MAX,
         max if buggify(BuggifyPoint::ShortTail) => max.min(64),
         max => max,
     };

@@ -11,8 +11,8 @@
 use std::collections::VecDeque;
 
 use evenkeel_core::consensus::{LogIndex, ReadId};
+use evenkeel_core::planted::PlantedBug;
 
-use crate::diagnostics::bugs::{Bug, planted};
 use crate::replication::group::{Group, ReadOutcome};
 
 /// The commit index of a group, and the work that waits for the applied index to reach it.
@@ -41,7 +41,8 @@ impl Group {
     /// Wakes the queued reads whose read index is applied.
     pub(crate) fn release_reads(&mut self) {
         let applied = self.machine.applied;
-        let is_due = |(index, _): &mut _| *index <= applied || planted(Bug::StalledReadAnswered);
+        let is_due =
+            |(index, _): &mut _| *index <= applied || PlantedBug::StalledReadAnswered.is_planted();
         while let Some((_, id)) = self.stall.reads.pop_front_if(is_due) {
             if let Some(sender) = self.reads.remove(&id) {
                 let _gone = sender.send(ReadOutcome::Ready);

@@ -8,6 +8,7 @@ use std::rc::Rc;
 
 use evenkeel_core::consensus::{LogIndex, ReplicaId};
 use evenkeel_core::placement::PlacementMap;
+use evenkeel_core::planted::PlantedBug;
 use evenkeel_engine::disk::Disk;
 use evenkeel_engine::store::{EvictionPolicy, Store};
 use evenkeel_engine::{DamagedRange, Engine, EngineError, Identity};
@@ -18,7 +19,6 @@ use crate::api::{KEYSPACE_CACHE, KEYSPACE_DEFAULT, WhenFull};
 use crate::cluster::{Bootstrap, bootstrap_node};
 use crate::config::{CacheDisk, NodeConfig, StartOptions, WarmRestartOptions};
 use crate::context::{PLACEMENT_GROUP, Shards};
-use crate::diagnostics::bugs::{Bug, planted};
 use crate::diagnostics::observe::{Fact, observe};
 use crate::error::NodeError;
 use crate::placement::initial_map;
@@ -293,7 +293,7 @@ pub(super) async fn recover(
     recovery.repair_from_peers = !config.engine.serve_with_holes;
     let started_us = runtime::clock::monotonic_us();
     let owner = Some((config.cluster.id, config.name.clone()));
-    let owner = owner.filter(|_| !planted(Bug::ForeignDirectoryOpened));
+    let owner = owner.filter(|_| !PlantedBug::ForeignDirectoryOpened.is_planted());
     let options = evenkeel_engine::Options { owner, ..config.engine.clone() };
     let opened = Engine::open(disk, options, &mut recovery).await;
     let (engine, opened) = opened.map_err(|error| open_error(config, error))?;

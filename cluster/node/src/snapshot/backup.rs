@@ -23,6 +23,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use evenkeel_core::consensus::LogIndex;
+use evenkeel_core::planted::PlantedBug;
 use evenkeel_engine::{Pin, ValueType, limits};
 use evenkeel_runtime as runtime;
 use evenkeel_runtime::memory::scaled;
@@ -33,7 +34,6 @@ use tokio::sync::oneshot;
 
 use crate::api::NodeStatus;
 use crate::context::{NodeContext, now, shard_of};
-use crate::diagnostics::bugs::{Bug, planted};
 use crate::encoding::bounds::Bounds;
 use crate::replication::{Attempt, Groups, Leader, ValueFetcher};
 use crate::state_machine::{Moment, SnapshotView, TimeMapping, ViewEntry, is_expired};
@@ -175,7 +175,8 @@ impl Backups {
         if let Some(wait) = group.wait_for_intents() {
             return Attempt::AwaitingBarrier(wait);
         }
-        let leads = confirmed || group.lease_holds(now()) || planted(Bug::BackupUnconfirmed);
+        let leads =
+            confirmed || group.lease_holds(now()) || PlantedBug::BackupUnconfirmed.is_planted();
         if !leads {
             return self.leader.confirm(group);
         }
@@ -184,7 +185,7 @@ impl Backups {
         }
 
         // Pin before opening the view, so that every value it refers to stays in the log.
-        let pin = match planted(Bug::BackupNotPinned) {
+        let pin = match PlantedBug::BackupNotPinned.is_planted() {
             true => None,
             false => Some(self.storage.engine_mut().pin()),
         };
@@ -247,8 +248,8 @@ impl Backups {
             let copied: usize = all.iter().map(|it| it.view.pre_image_bytes()).sum();
             let idle_us =
                 runtime::clock::monotonic_us().saturating_sub(backup.last_request_us.get());
-            let is_idle =
-                IDLE_TIMEOUT.as_micros() as u64 <= idle_us && !planted(Bug::BackupHeldForEver);
+            let is_idle = IDLE_TIMEOUT.as_micros() as u64 <= idle_us
+                && !PlantedBug::BackupHeldForEver.is_planted();
             if is_idle
                 || all.iter().any(|it| it.view.is_invalidated())
                 || BACKUP_COUNT_MAX * scaled(COPY_ON_WRITE_BYTES_MAX) < copied

@@ -19,12 +19,12 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use evenkeel_core::consensus::{Input, LogIndex, Payload, ReplicaId};
+use evenkeel_core::planted::PlantedBug;
 use evenkeel_core::raft::Terms;
 use evenkeel_engine::{Location, Pin};
 use evenkeel_runtime as runtime;
 use tokio::sync::Semaphore;
 
-use crate::diagnostics::bugs::{Bug, planted};
 use crate::encoding::entry;
 use crate::replication::{Groups, LaggingFollower};
 use crate::snapshot::send::{POLL_INTERVAL, SnapshotSender};
@@ -157,8 +157,8 @@ impl CatchUp {
             drop(pins); // Nothing has to be kept until the snapshot is taken.
             lagging_follower.retain_from(None);
             let permit = self.snapshot_permits.acquire().await;
-            let can_send =
-                !planted(Bug::SnapshotNeverSent) && self.snapshot_sender.can_send(number, to);
+            let can_send = !PlantedBug::SnapshotNeverSent.is_planted()
+                && self.snapshot_sender.can_send(number, to);
             let installed = match can_send {
                 true => self.send_snapshot(number, to, is_retry, has_failed).await,
                 false => None,
@@ -242,7 +242,8 @@ impl CatchUp {
             .take(missing as usize)
             .map(|location| location.segment);
         let mut segments = segments.filter(|segment| before.replace(*segment) != Some(*segment));
-        segments.all(|segment| engine.has_segment(segment)) || planted(Bug::LogSentBeforeSnapshot)
+        segments.all(|segment| engine.has_segment(segment))
+            || PlantedBug::LogSentBeforeSnapshot.is_planted()
     }
 
     /// Reads a batch of consecutive entries from the log, starting at `first`. Returns `None` if

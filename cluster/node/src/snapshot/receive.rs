@@ -13,6 +13,7 @@
 //! **Invariant.** Between a snapshot's first item and its final record, the log has no item of
 //! another snapshot of the same group, because replay keeps only the items of the latest one.
 
+use evenkeel_core::planted::PlantedBug;
 use evenkeel_core::probes::Probe;
 use evenkeel_engine::ValueType;
 use evenkeel_engine::batch::{KEY_SIZE_MAX, VALUE_SIZE_MAX};
@@ -39,7 +40,6 @@ use self::space::SpaceReservation;
 use crate::api::NodeStatus;
 use crate::context::{NodeContext, PLACEMENT_GROUP};
 use crate::diagnostics::buggify::{BuggifyPoint, buggify_at};
-use crate::diagnostics::bugs::{Bug, planted};
 use crate::diagnostics::counters::count;
 use crate::diagnostics::observe::{Fact, observe};
 use crate::encoding::Reader;
@@ -180,7 +180,7 @@ impl SnapshotReceiver {
         let inbound =
             Inbound { from, begin, state, items, chunks: 0, last_frame_us, checkpoints, bytes: 0 };
         // With the planted bug the entry gets a wrong key, so a checkpoint does not abandon it.
-        let key = if planted(Bug::SnapshotAcrossCheckpoint) { !number } else { number };
+        let key = if PlantedBug::SnapshotAcrossCheckpoint.is_planted() { !number } else { number };
         self.inbound.borrow_mut().insert(key, inbound);
     }
 
@@ -233,7 +233,9 @@ impl SnapshotReceiver {
         let this = Rc::clone(self);
         let number = inbound.begin.shard;
         drop(runtime::spawn(async move {
-            if let Some(sequence) = written.filter(|_| !planted(Bug::SnapshotOutrunsDisk)) {
+            if let Some(sequence) =
+                written.filter(|_| !PlantedBug::SnapshotOutrunsDisk.is_planted())
+            {
                 this.storage.wait_durable(sequence).await;
             }
             let is_durable =
@@ -257,7 +259,7 @@ impl SnapshotReceiver {
             return;
         }
         let this = Rc::clone(self);
-        if planted(Bug::InboundSnapshotsInterleave) {
+        if PlantedBug::InboundSnapshotsInterleave.is_planted() {
             return drop(runtime::spawn(async move { this.seal_and_install(inbound) }));
         }
         this.seal_and_install(inbound);
@@ -372,7 +374,7 @@ impl SnapshotReceiver {
         };
 
         let configuration = codec::voters_from_wire(begin.configuration?)?;
-        let configuration = match planted(Bug::SnapshotWithoutVoters) {
+        let configuration = match PlantedBug::SnapshotWithoutVoters.is_planted() {
             true => self.groups.get(number).core().configuration().clone(),
             false => configuration,
         };
@@ -387,7 +389,8 @@ impl SnapshotReceiver {
         if mark.slot <= commit || group.is_installing() || group.is_leader() {
             return None;
         }
-        if checkpoints != group.checkpoints() && !planted(Bug::SnapshotAcrossCheckpoint) {
+        if checkpoints != group.checkpoints() && !PlantedBug::SnapshotAcrossCheckpoint.is_planted()
+        {
             return None; // Replay would start at the checkpoint and miss the items before it.
         }
 
@@ -404,7 +407,7 @@ impl SnapshotReceiver {
     /// `None` if the node shuts down first.
     async fn install(&self, number: u32, sealed: Sealed, keep_alive: KeepAlive<'_>) -> Option<()> {
         let Sealed { sequence, mark, machine, map, items } = sealed;
-        if !planted(Bug::SnapshotBeforeFlush) {
+        if !PlantedBug::SnapshotBeforeFlush.is_planted() {
             self.storage.wait_durable(sequence).await;
         }
         if number != PLACEMENT_GROUP {
@@ -442,7 +445,7 @@ impl SnapshotReceiver {
         mut items: SnapshotItems,
         mut keep_alive: KeepAlive<'_>,
     ) -> Option<()> {
-        if !planted(Bug::SnapshotKeepsOldKeys) {
+        if !PlantedBug::SnapshotKeepsOldKeys.is_planted() {
             self.clear_keys(number, || keep_alive.send_if_due()).await?;
         }
         while items.install_chunk(&mut self.storage.store_of_mut(number)) {

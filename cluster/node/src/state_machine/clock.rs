@@ -15,10 +15,10 @@
 //! ahead earlier.
 
 use evenkeel_core::consensus::Micros;
+use evenkeel_core::planted::PlantedBug;
 use evenkeel_runtime as runtime;
 
 use crate::context::MajorityClock;
-use crate::diagnostics::bugs::{Bug, planted};
 
 /// While the group's time is ahead of the wall clock, it runs slower by one part in this many. A
 /// lead of one hour is gone after about four days.
@@ -85,7 +85,7 @@ impl Clock {
 
     /// Returns the last observed entry time plus the slowed monotonic time since then.
     fn extrapolated_ms(&self, now_us: u64) -> u64 {
-        if planted(Bug::TimeStandsStill) {
+        if PlantedBug::TimeStandsStill.is_planted() {
             return self.logged_ms;
         }
         let since_us = now_us.saturating_sub(self.observed_at_us);

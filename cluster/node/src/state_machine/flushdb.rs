@@ -16,12 +16,12 @@ use std::ops::Range;
 use bytes::Bytes;
 use evenkeel_core::consensus::LogIndex;
 use evenkeel_core::placement::slots;
+use evenkeel_core::planted::PlantedBug;
 use evenkeel_engine::store::Store;
 use evenkeel_wire::reply::Reply;
 
 use crate::command::scan::{self, Place};
 use crate::diagnostics::buggify::{BuggifyPoint, buggify_at};
-use crate::diagnostics::bugs::{Bug, planted};
 use crate::evaluation::Write;
 use crate::evaluation::hidden_keys::is_hidden;
 use crate::state_machine::key_scan::{invalid_cursor, require_resident};
@@ -50,7 +50,7 @@ pub(crate) fn step(
     let Some(start) = Place::of(from) else { return Ok((invalid_cursor(), Vec::new())) };
     let (deletes, next) = match is_full {
         true => (old, Some(from)),
-        false if planted(Bug::RewrittenKeySpared) => (old, None),
+        false if PlantedBug::RewrittenKeySpared.is_planted() => (old, None),
         false => delete_from(store, overlay, start.slot.max(slots.start)..slots.end, start)?,
     };
     let next = next.map(|next| Reply::Integer(next as i64));

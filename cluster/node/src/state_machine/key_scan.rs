@@ -12,6 +12,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use evenkeel_core::consensus::LogIndex;
+use evenkeel_core::planted::PlantedBug;
 use evenkeel_engine::store::{Due, Rank, Spilled, Store, UnspilledKey};
 use evenkeel_runtime as runtime;
 use evenkeel_wire::command::options::Scan;
@@ -21,7 +22,6 @@ use evenkeel_wire::reply::Reply;
 use crate::command::AllKeys;
 use crate::command::scan::{self, Filter, Place, is_listed};
 use crate::diagnostics::buggify::{BuggifyPoint, buggify_at};
-use crate::diagnostics::bugs::{Bug, planted};
 use crate::evaluation::{REPLY_SIZE_MAX, Write, value_size};
 use crate::long_work;
 use crate::state_machine::flushdb;
@@ -136,7 +136,7 @@ fn scan_page(
     for slot in start.slot..end {
         match require_resident(store, slot) {
             Ok(()) => (),
-            Err(_) if planted(Bug::SpilledKeysNotScanned) => continue,
+            Err(_) if PlantedBug::SpilledKeysNotScanned.is_planted() => continue,
             Err(missing) if examined == 0 => return Err(missing),
             // Return the keys so far, so that a call reloads at most one bucket.
             Err(_) => return Ok(scan::reply(Place::start(slot).cursor(), keys)),
@@ -159,7 +159,7 @@ fn scan_page(
                 || MATCHING_STEPS_MAX <= steps;
             if is_full && last != Some(rank) {
                 let next = Place { slot, hash: rank.number().into() };
-                let skips = last.is_some() && planted(Bug::RestOfSlotSkipped);
+                let skips = last.is_some() && PlantedBug::RestOfSlotSkipped.is_planted();
                 let next = if skips { Place::start(slot + 1) } else { next };
                 return Ok(scan::reply(next.cursor(), keys));
             }

@@ -16,7 +16,6 @@ use evenkeel_engine::store::{EvictedKeys, Store};
 use evenkeel_engine::{Location, ValueType};
 use prost::Message as _;
 
-use crate::diagnostics::bugs::{Bug, planted};
 use crate::diagnostics::observe::{digest, observed};
 use crate::encoding::Reader;
 use crate::encoding::bounds::Bounds;
@@ -152,7 +151,7 @@ impl StateMachine {
         self.time_ms = self.time_ms.max(write.time_ms);
         match self.sessions.lookup(write.request_id) {
             SessionLookup::New => (),
-            SessionLookup::Applied(_) if planted(Bug::RepeatedWriteApplied) => (),
+            SessionLookup::Applied(_) if PlantedBug::RepeatedWriteApplied.is_planted() => (),
             SessionLookup::Applied(reply) => {
                 Probe::RetryLoggedTwice.reach();
                 return Some(Outcome::Repeated(reply.into()));
@@ -174,7 +173,7 @@ impl StateMachine {
             expected != VERSION_IMPOSSIBLE && (holds(condition) || may_hold(condition))
         };
         let conditions_hold =
-            write.conditions.clone().all(holds) || planted(Bug::ConditionsIgnored);
+            write.conditions.clone().all(holds) || PlantedBug::ConditionsIgnored.is_planted();
         if !conditions_hold || self.is_from_stale_term(write.term_of_evaluation) {
             Probe::StaleWriteDropped.reach_if(|| conditions_hold);
             return Some(Outcome::ConditionFailed);
@@ -228,7 +227,7 @@ impl StateMachine {
     fn is_from_stale_term(&self, LeaderTerm { ballot, start_index: opening }: LeaderTerm) -> bool {
         let other_leader_wrote = self.ballot != ballot && opening < self.last_write_index;
         let is_superseded = other_leader_wrote || opening < self.term_start_index.0;
-        ballot.round != 0 && is_superseded && !planted(Bug::StaleTermWriteApplied)
+        ballot.round != 0 && is_superseded && !PlantedBug::StaleTermWriteApplied.is_planted()
     }
 
     fn update_digest(&mut self, index: LogIndex, payload: &[u8], outcome: &Outcome) {
@@ -258,7 +257,7 @@ impl StateMachine {
             target.extend_from_slice(&u32::from(*slot).to_le_bytes());
             target.extend_from_slice(&index.to_le_bytes());
         }
-        if planted(Bug::SessionsLeftOut) {
+        if PlantedBug::SessionsLeftOut.is_planted() {
             Sessions::default().encode(&mut target);
         } else {
             self.sessions.encode(&mut target);

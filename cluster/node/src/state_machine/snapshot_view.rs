@@ -22,13 +22,13 @@ use std::ops::Range;
 use bytes::Bytes;
 use evenkeel_core::consensus::LogIndex;
 use evenkeel_core::placement::slots;
+use evenkeel_core::planted::PlantedBug;
 use evenkeel_engine::batch::{Batch, Operation};
 use evenkeel_engine::scrub::Lost;
 use evenkeel_engine::store::{Found, Rank, Store};
 use evenkeel_engine::{Location, ValueType};
 
 use crate::diagnostics::buggify::{BuggifyPoint, buggify_at};
-use crate::diagnostics::bugs::{Bug, planted};
 use crate::storage::Hold;
 
 /// Upper bound on the bytes that any encoding of an entry needs in addition to its key and value.
@@ -168,7 +168,7 @@ impl SnapshotView {
                 slot < remaining.end && (remaining.start, self.rank.get()) <= position;
             let is_saved =
                 || pre_images.get(&position).is_some_and(|saved| contains_key(saved, key));
-            if !is_remaining || is_saved() || planted(Bug::SnapshotViewNotPreserved) {
+            if !is_remaining || is_saved() || PlantedBug::SnapshotViewNotPreserved.is_planted() {
                 continue;
             }
             let pre_image = store.peek(slot, key).filter(|found| found.version <= self.index.0);

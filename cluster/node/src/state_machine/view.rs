@@ -10,12 +10,12 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use evenkeel_core::placement::slots;
+use evenkeel_core::planted::PlantedBug;
 use evenkeel_engine::ValueType;
 use evenkeel_engine::store::{Found, Lookup, Rank, Store, Value};
 
 use crate::command::Invocation;
 use crate::context::TtlSettings;
-use crate::diagnostics::bugs::{Bug, planted};
 use crate::evaluation::{Chunking, Seen, View};
 use crate::state_machine::machine::{ABSENT, DeleteWatermarks, watch_token};
 use crate::state_machine::overlay::Overlay;
@@ -240,7 +240,7 @@ impl<'a> GroupView<'a> {
     /// Returns `false` if the key may be spilled, and records it for `check`.
     fn is_resident(&self, slot: u16, key: &[u8]) -> bool {
         let is_resident = self.store.spilled_len() == 0 || !self.store.may_be_spilled(slot, key);
-        if !is_resident && !planted(Bug::SpilledKeyTreatedAsAbsent) {
+        if !is_resident && !PlantedBug::SpilledKeyTreatedAsAbsent.is_planted() {
             self.maybe_spilled.borrow_mut().push(Bytes::copy_from_slice(key));
         }
         is_resident

@@ -8,6 +8,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 
 use evenkeel_core::placement::catalog::KeyspaceId;
+use evenkeel_core::planted::PlantedBug;
 use evenkeel_core::probes::Probe;
 use evenkeel_engine::compaction::{self, HEADROOM_MOVE_SEGMENTS, Headroom, Plan, WriteReserve};
 use evenkeel_engine::disk::BLOCK_SIZE;
@@ -17,7 +18,6 @@ use evenkeel_wire::reply::Reply;
 
 use crate::api::NodeStatus;
 use crate::context::NodeContext;
-use crate::diagnostics::bugs::{Bug, planted};
 use crate::diagnostics::counters::count;
 use crate::storage::Storage;
 use crate::storage::eviction_state::EvictionState;
@@ -208,7 +208,7 @@ impl Quota {
         let headroom = self.headroom();
         compaction::HEADROOM_PUT_SEGMENTS * engine.segment_size() <= headroom.to_put
             || self.write_reserve.get().is_left(&engine, headroom, self.reserved_bytes())
-                && !planted(Bug::CompactionStarvesPuts)
+                && !PlantedBug::CompactionStarvesPuts.is_planted()
     }
 
     /// Returns whether the remaining space is reserved for compaction, so that this node must
@@ -239,7 +239,11 @@ impl Quota {
 
     /// Returns the bytes that the next checkpoint appends in addition to index pages.
     pub(crate) fn reserved_bytes(&self) -> u64 {
-        if planted(Bug::UnappliedNotReserved) { 0 } else { self.storage.unapplied_bytes() }
+        if PlantedBug::UnappliedNotReserved.is_planted() {
+            0
+        } else {
+            self.storage.unapplied_bytes()
+        }
     }
 
     /// Reserves space for the next checkpoint, beyond the size limit if necessary. Call it after
@@ -337,7 +341,9 @@ impl Quota {
         since.set(Some(no_space_since_us));
         let is_early = now_us - no_space_since_us
             < self.context.config().request_timeout.as_micros() as u64 / 2;
-        is_early && (deletes || !self.is_exhausted.get()) && !planted(Bug::FreeSpaceNotAwaited)
+        is_early
+            && (deletes || !self.is_exhausted.get())
+            && !PlantedBug::FreeSpaceNotAwaited.is_planted()
     }
 
     fn disk_full_error(&self, puts: bool) -> Reply {

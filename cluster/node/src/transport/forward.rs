@@ -19,7 +19,6 @@ use evenkeel_wire::reply::Reply;
 
 use self::wire::{encode_request, from_outcome};
 use crate::api::NodeStatus;
-use crate::diagnostics::bugs::{Bug, planted};
 use crate::task::{Request, Unserved, is_capacity_error};
 use crate::transport::{Peers, PendingRequests};
 
@@ -100,7 +99,8 @@ impl Forwarder {
         let group = request.group;
         let pending = PendingForward { group, to: leader, needs_leader, was_retried: false };
         let (id, mut receiver) = self.in_flight.register(pending);
-        let _guard = (!planted(Bug::LostAnswerAwaited)).then(|| self.in_flight.guard(id));
+        let _guard =
+            (!PlantedBug::LostAnswerAwaited.is_planted()).then(|| self.in_flight.guard(id));
         if !self.send_forward(id, leader, request, request.is_retry) {
             return (ForwardResult::Unserved(Unserved::Busy), false);
         }
@@ -145,7 +145,7 @@ impl Forwarder {
     pub(crate) fn handle_reply(&self, answer: ForwardReply) -> Option<ForwardReply> {
         if answer.may_still_come
             && self.in_flight.with(answer.id, |pending| pending.was_retried) == Some(true)
-            && !planted(Bug::FirstAnswerCounts)
+            && !PlantedBug::FirstAnswerCounts.is_planted()
         {
             return None; // A retry is in flight, and its reply is the final one.
         }

@@ -14,7 +14,6 @@ use evenkeel_engine::store::{Rank, Store};
 use evenkeel_engine::{DamagedRange, Location, StoredPayload};
 
 use crate::diagnostics::buggify::{BuggifyPoint, buggify};
-use crate::diagnostics::bugs::{Bug, planted};
 use crate::encoding::entry;
 use crate::replication::{EntryLocations, RETAINED_BYTES_MAX};
 use crate::state_machine::{Outcome, Parts, SnapshotItems, StateMachine, keys_of};
@@ -193,7 +192,7 @@ impl RecoveredGroup {
         let mut locations = BTreeMap::new();
         let mut entries = Vec::new();
         for (index, (ballot, payload, location)) in self.entries {
-            if applied < index || planted(Bug::AppliedHoldsSegments) {
+            if applied < index || PlantedBug::AppliedHoldsSegments.is_planted() {
                 locations.insert(index, location); // Only unapplied entries pin their segments.
             }
             let payload = entry::decode(payload).expect("validated during replay");

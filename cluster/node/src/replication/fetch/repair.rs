@@ -14,6 +14,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use evenkeel_core::consensus::{LogIndex, ReplicaId};
 use evenkeel_core::placement::slots;
+use evenkeel_core::planted::PlantedBug;
 use evenkeel_core::probes::Probe;
 use evenkeel_engine::scrub::Lost;
 use evenkeel_engine::store::{Found, Value};
@@ -22,7 +23,6 @@ use evenkeel_runtime as runtime;
 use evenkeel_wire::reply::Reply;
 use tokio::sync::oneshot;
 
-use crate::diagnostics::bugs::{Bug, planted};
 use crate::diagnostics::counters::count;
 use crate::diagnostics::observe::{Fact, observe};
 use crate::replication::fetch::ValueFetcher;
@@ -160,7 +160,7 @@ impl ValueFetcher {
         let Task::Value { key, version } = task else { return None };
         let slot = slots::slot(key);
         let applied = self.groups.get(number).machine.applied;
-        if applied.0 < *version && !planted(Bug::AnotherVersionGiven) {
+        if applied.0 < *version && !PlantedBug::AnotherVersionGiven.is_planted() {
             return Some(Attempt::Unserved(Unserved::Busy)); // Not applied here yet.
         }
 
@@ -177,8 +177,9 @@ impl ValueFetcher {
         }
 
         let found = store.peek(slot, key);
-        let has_version =
-            |found: &Found<'_>| found.version == *version || planted(Bug::AnotherVersionGiven);
+        let has_version = |found: &Found<'_>| {
+            found.version == *version || PlantedBug::AnotherVersionGiven.is_planted()
+        };
         let Some(found) = found.filter(has_version) else {
             // The key has changed since, so this replica knows nothing about that version.
             return Some(Attempt::Unserved(Unserved::Busy));
@@ -260,7 +261,7 @@ impl ValueFetcher {
     }
 
     fn try_rewrite(&self, number: u32, lost: &Lost, value: &[u8]) -> Result<(), EngineError> {
-        if self.is_unreferenced(number, lost) || planted(Bug::RepairNotPersisted) {
+        if self.is_unreferenced(number, lost) || PlantedBug::RepairNotPersisted.is_planted() {
             return Ok(());
         }
         let mut engine = self.storage.engine_mut();

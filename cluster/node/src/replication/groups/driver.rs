@@ -8,10 +8,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use evenkeel_core::bugs as core_bugs;
 use evenkeel_core::consensus::{
     Effect, Entry, HardState, Input, LogIndex, Micros, Refusal, ReplicaId, Role, Token,
 };
+use evenkeel_core::planted::PlantedBug;
 use evenkeel_core::probes::Probe;
 use evenkeel_core::raft::Terms;
 use evenkeel_engine::compaction::HEADROOM_DELETE_SEGMENTS;
@@ -21,7 +21,6 @@ use evenkeel_runtime as runtime;
 
 use crate::context::{Feature, now};
 use crate::diagnostics::buggify::{BuggifyPoint, buggify};
-use crate::diagnostics::bugs::{Bug, planted};
 use crate::diagnostics::counters::count;
 use crate::diagnostics::observe::{Fact, digest, observe, observed};
 use crate::encoding::entry::{self, LeaderTerm};
@@ -246,7 +245,7 @@ impl Groups {
         };
         let last_completion = self.storage.last_completion();
         if !self.is_overdue(since.max(last_completion))
-            || core_bugs::planted(core_bugs::Bug::HungLeaderBeatsOn)
+            || PlantedBug::HungLeaderBeatsOn.is_planted()
         {
             return;
         }
@@ -342,7 +341,9 @@ impl Groups {
                 }
             }
             Effect::Send { to, message, after } => match after {
-                Some(token) if group.persisted < token && !planted(Bug::AckBeforeFlush) => {
+                Some(token)
+                    if group.persisted < token && !PlantedBug::AckBeforeFlush.is_planted() =>
+                {
                     group.hold_message(token, to, message, terms);
                 }
                 Some(_) | None => self.peers.consensus(to, group.number, message, terms),

@@ -8,13 +8,13 @@
 use std::collections::BTreeMap;
 
 use evenkeel_core::consensus::LogIndex;
+use evenkeel_core::planted::PlantedBug;
 use evenkeel_wire::limits::KEY_RANGE_COUNT_MAX;
 use evenkeel_wire::reply::Reply;
 
 use crate::api::KEYSPACE_DEFAULT;
 use crate::command::AllKeys;
 use crate::context::{keyspace_of, now};
-use crate::diagnostics::bugs::{Bug, planted};
 use crate::replication::group::Group;
 use crate::replication::leader::{Attempt, AttemptState, Leader};
 use crate::state_machine::{EXPIRY_SLACK_MS, no_ordered_index_error, read_range};
@@ -79,7 +79,7 @@ impl Leader {
         let time_of = |slot| times.get(&shards.group_of(slot)).copied();
         match read_range(&store, &range, SCAN_KEY_COUNT_MAX, fetched, time_of) {
             Err(missing) => Attempt::Fetch(missing),
-            Ok(part) if planted(Bug::RangeSkipsAShard) => {
+            Ok(part) if PlantedBug::RangeSkipsAShard.is_planted() => {
                 Attempt::Answered(part.encode(groups.iter().copied(), &range))
             }
             Ok(part) => Attempt::Answered(part.encode(times.into_keys(), &range)),

@@ -2,11 +2,11 @@
 
 use std::rc::Rc;
 
+use evenkeel_core::planted::PlantedBug;
 use tokio::sync::oneshot;
 
 use super::slot_queues::Stage;
 use super::{Entry, Kind, Permit, ReadInterval, Waiter};
-use crate::diagnostics::bugs::{Bug, planted};
 
 impl Permit {
     /// Records that the write is in an open batch, until `set_logged`. Returns whether it is the first of its
@@ -109,7 +109,7 @@ impl Permit {
     /// If so, `finish_read` is certain to fail for it.
     pub(crate) fn may_be_stale(&self, interval: ReadInterval) -> bool {
         self.state.borrow().finished_reads.may_be_newer_than(interval)
-            && !planted(Bug::PipelinedReadRegresses)
+            && !PlantedBug::PipelinedReadRegresses.is_planted()
     }
 }
 

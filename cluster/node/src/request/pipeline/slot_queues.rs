@@ -9,7 +9,6 @@ use hashbrown::hash_table::Entry;
 use smallvec::SmallVec;
 
 use super::{Kind, Slots};
-use crate::diagnostics::bugs::{Bug, planted};
 
 /// An idle connection keeps room for this many hash slots.
 const RETAINED_SLOT_COUNT: usize = 128;
@@ -51,7 +50,7 @@ impl SlotQueues {
             (Stage::Logged, Kind::Read) => PlantedBug::ReadOvertakesLoggedWrite.is_planted(),
             (Stage::Writing, Kind::Read) => false,
             (Stage::Logged, _) if matches!(slots, Slots::One(_)) => true,
-            (Stage::Logged | Stage::Writing, _) => planted(Bug::WriteOvertakes),
+            (Stage::Logged | Stage::Writing, _) => PlantedBug::WriteOvertakes.is_planted(),
         };
         self.of(slots).all(|queue| queue.commands[..queue.position(id)].iter().rev().all(allows))
     }

@@ -4,6 +4,7 @@
 use std::cell::Ref;
 
 use evenkeel_core::placement::slots;
+use evenkeel_core::planted::PlantedBug;
 use evenkeel_engine::ValueType;
 use evenkeel_engine::limits::VALUE_SIZE_MAX;
 use evenkeel_engine::store::{self, Value};
@@ -12,7 +13,6 @@ use evenkeel_wire::reply::Reply;
 use crate::api::{Hint, KEYSPACE_CACHE, KEYSPACE_DEFAULT};
 use crate::command::Invocation;
 use crate::context::Shards;
-use crate::diagnostics::bugs::{Bug, planted};
 use crate::replication::Group;
 use crate::request::pipeline::PipelineOrder;
 use crate::router::cold_value::ValueLocation;
@@ -126,7 +126,8 @@ impl Router {
             Some(_) if value_type != Some(ValueType::STRING) => return None,
             Some(found) if is_expired(found.expires_at_ms, group.machine().time_ms) => None,
             Some(found)
-                if is_expired(found.expires_at_ms, now_ms) && !planted(Bug::ExpiredKeyServed) =>
+                if is_expired(found.expires_at_ms, now_ms)
+                    && !PlantedBug::ExpiredKeyServed.is_planted() =>
             {
                 return None; // The expiry must be logged first; see `Leader::propose_time_advance`.
             }

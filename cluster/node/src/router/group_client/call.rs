@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use evenkeel_core::consensus::ReplicaId;
 use evenkeel_core::placement::slots;
+use evenkeel_core::planted::PlantedBug;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
@@ -22,7 +23,6 @@ use crate::command::Statement;
 use crate::config::ClusterMode;
 use crate::context::{Deadline, Outlook, PLACEMENT_GROUP, Timeouts};
 use crate::diagnostics::buggify::{BuggifyPoint, buggify_sometimes};
-use crate::diagnostics::bugs::{Bug, planted};
 
 use crate::encoding::reply;
 use crate::replication::{Attempt, ProposalResult};
@@ -83,7 +83,7 @@ pub(crate) struct GroupCall {
 
 impl Drop for GroupCall {
     fn drop(&mut self) {
-        if !planted(Bug::AbandonedWriteStaysInFlight) {
+        if !PlantedBug::AbandonedWriteStaysInFlight.is_planted() {
             self.release_request_id();
         }
     }
@@ -368,8 +368,8 @@ impl GroupCall {
         if self.client.local.has_changed_since(&self.request, &read_set) {
             // The reply is at least as new as all earlier replies of this replica, but may be older
             // than one that a remote leader has sent in the meantime.
-            let has_remote_reply =
-                self.position.has_remote_reply() && !planted(Bug::ReplicaReplyTreatedAsFresh);
+            let has_remote_reply = self.position.has_remote_reply()
+                && !PlantedBug::ReplicaReplyTreatedAsFresh.is_planted();
             if has_remote_reply {
                 self.position.extend_interval()
             } else {
@@ -594,7 +594,7 @@ impl ShardCall for GroupCall {
     }
 
     async fn pause(&mut self) {
-        if planted(Bug::RepeatedUnderNewNumber) {
+        if PlantedBug::RepeatedUnderNewNumber.is_planted() {
             self.release_request_id();
         }
         self.position.set_logged(false);
@@ -631,7 +631,7 @@ fn explain_timeout(may_be_applied: bool, are_all_up: bool) -> Reply {
 /// Returns the timeout error: "outcome unknown" if a write may have been applied, otherwise
 /// "nothing was changed".
 pub(crate) fn timed_out(may_be_applied: bool) -> Reply {
-    if may_be_applied && !planted(Bug::TimeoutReportedAsFailure) {
+    if may_be_applied && !PlantedBug::TimeoutReportedAsFailure.is_planted() {
         ErrorKind::Timeout.reply(
             "no quorum answered in time; the outcome is unknown: the write may or may not happen",
         )

@@ -5,8 +5,8 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 
 use evenkeel_core::consensus::ReplicaId;
+use evenkeel_core::planted::PlantedBug;
 
-use crate::diagnostics::bugs::{Bug, planted};
 use crate::encoding::entry::RequestId;
 use crate::router::group_client::GroupClient;
 use crate::state_machine::SESSION_WINDOW_MAX;
@@ -132,7 +132,7 @@ impl OpeningGuard {
 
 impl Drop for OpeningGuard {
     fn drop(&mut self) {
-        if self.is_finished || !planted(Bug::SessionLeftHalfOpen) {
+        if self.is_finished || !PlantedBug::SessionLeftHalfOpen.is_planted() {
             self.client.client_sessions.borrow_mut().get_mut(self.group).is_opening = false;
         }
     }

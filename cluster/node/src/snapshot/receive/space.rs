@@ -18,11 +18,11 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use evenkeel_core::consensus::LogIndex;
+use evenkeel_core::planted::PlantedBug;
 use evenkeel_engine::compaction::{self, HEADROOM_LOW_SEGMENTS, Plan};
 use evenkeel_runtime as runtime;
 
 use crate::context::PLACEMENT_GROUP;
-use crate::diagnostics::bugs::{Bug, planted};
 use crate::snapshot::receive::{Inbound, SnapshotReceiver};
 
 /// Snapshots are accepted one at a time until this long after the last chunk or the last compaction
@@ -59,7 +59,7 @@ impl SnapshotReceiver {
 
     /// Handles an abandoned snapshot. If space is low, starts to make space for the next attempt.
     pub(super) fn note_abandoned(self: &Rc<Self>, inbound: &Inbound) {
-        if !self.quota.is_low_on_space() || planted(Bug::SnapshotSpaceNotReserved) {
+        if !self.quota.is_low_on_space() || PlantedBug::SnapshotSpaceNotReserved.is_planted() {
             return;
         }
         let number = inbound.begin.shard;

@@ -9,12 +9,12 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
+use evenkeel_core::planted::PlantedBug;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::peer::Message as Frame;
 use evenkeel_wire::peer::messages::Hello;
 
 use crate::config::{Endpoint, Lookup, Member, NodeConfig};
-use crate::diagnostics::bugs::{Bug, planted};
 use crate::transport::link::{Link, PROVEN_US, Peers};
 
 /// Pause between lookups for an unreachable peer or an unresolved name.
@@ -96,7 +96,7 @@ async fn run_peer_resolver(peers: Rc<Peers>, link: Rc<Link>, mut lookup: Lookup)
             if link.addresses.borrow_mut().resolve(found) && !link.connected.get() {
                 link.redial.notify_one();
             }
-            if planted(Bug::NameResolvedOnce) {
+            if PlantedBug::NameResolvedOnce.is_planted() {
                 return;
             }
         }

@@ -1,10 +1,10 @@
 //! Keeps the attempts of a request in the order of its connection's pipeline.
 
 use evenkeel_core::consensus::ReplicaId;
+use evenkeel_core::planted::PlantedBug;
 use tokio::sync::oneshot;
 
 use crate::context::Outlook;
-use crate::diagnostics::bugs::{Bug, planted};
 use crate::placement::Placement;
 use crate::request::pipeline::{Caller, LogicalTime, Permit, ReadInterval};
 use crate::task::Task;
@@ -124,7 +124,7 @@ impl Position {
     /// Extends the read interval to now: the reply may reflect any state since the interval began.
     pub(super) fn extend_interval(&mut self) {
         self.interval.end = self.tick();
-        if planted(Bug::LateReplyTreatedAsFresh) {
+        if PlantedBug::LateReplyTreatedAsFresh.is_planted() {
             self.interval.start = self.interval.end;
         }
     }
