@@ -18,7 +18,7 @@
 //! ```
 //!
 //! A varint is LEB128 (seven bits per byte, least significant first, high bit set if more follow)
-//! of at most five bytes. Operations carry no version, because a key's version is the position of
+//! in its shortest form. Operations carry no version, because a key's version is the position of
 //! the enclosing record. That record also holds the size and the checksum. Decoding validates the
 //! whole payload once, and the decoded operations borrow from it.
 
@@ -27,6 +27,7 @@ use std::iter::FusedIterator;
 use bytes::Bytes;
 
 use crate::ValueType;
+use crate::format::varint;
 
 /// Maximum key size, in bytes. The empty key is valid.
 pub const KEY_SIZE_MAX: usize = 64 * 1024;
@@ -326,15 +327,11 @@ fn take_sized<'a>(
 }
 
 fn take_varint(rest: &mut &[u8], field: &'static str) -> Result<usize, BatchError> {
-    let mut value = 0u64;
-    for index in 0..VARINT_SIZE_MAX {
-        let [byte] = *take(rest, 1)? else { unreachable!("took one byte") };
-        value |= u64::from(byte & 0x7f) << (7 * index);
-        if byte & 0x80 == 0 {
-            return usize::try_from(value).map_err(|_| BatchError::Field(field));
-        }
+    let is_torn = rest.len() < VARINT_SIZE_MAX && rest.iter().all(|byte| 0x80 <= *byte);
+    if is_torn {
+        return Err(BatchError::Torn);
     }
-    Err(BatchError::Field(field))
+    varint::read(rest).and_then(|size| size.try_into().ok()).ok_or(BatchError::Field(field))
 }
 
 #[inline(always)]
@@ -345,12 +342,7 @@ fn take<'a>(rest: &mut &'a [u8], size: usize) -> Result<&'a [u8], BatchError> {
 }
 
 fn push_sized(bytes: &mut Vec<u8>, content: &[u8]) {
-    let mut size = content.len();
-    while 0x7f < size {
-        bytes.push(size as u8 | 0x80);
-        size >>= 7;
-    }
-    bytes.push(size as u8);
+    varint::write(content.len() as u64, bytes);
     bytes.extend_from_slice(content);
 }
 

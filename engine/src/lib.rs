@@ -32,6 +32,8 @@ pub mod version;
 pub use self::compat::root::*;
 pub use self::error::{AreaName, EngineError, ReadError};
 pub use self::format::record::StoredPayload;
+#[doc(hidden)]
+pub use self::format::varint::write as write_varint;
 pub use self::histogram::Histogram;
 pub use self::identity::Identity;
 pub use self::location::{ApproximateLocation, Location};

@@ -1,10 +1,14 @@
 //! LEB128 varints: seven bits per byte, least significant first, high bit set if more follow. Only
 //! the shortest form is accepted, so equal records have equal encodings.
 
+use bytes::Buf;
+
 /// Maximum encoded size of a `u64`.
 pub(crate) const VARINT_SIZE_MAX: usize = 10;
 
-pub(crate) fn write(mut value: u64, target: &mut Vec<u8>) {
+/// Appends a number.
+#[inline]
+pub fn write(mut value: u64, target: &mut Vec<u8>) {
     while value >= 0x80 {
         target.push(value as u8 | 0x80);
         value >>= 7;
@@ -29,4 +33,21 @@ pub(crate) fn read(source: &mut &[u8]) -> Option<u64> {
         }
     }
     None
+}
+
+/// Like `read`, from any buffer.
+#[inline]
+pub(crate) fn take(source: &mut impl Buf) -> Option<u64> {
+    let mut rest = source.chunk();
+    if let Some(value) = read(&mut rest) {
+        source.advance(source.chunk().len() - rest.len());
+        return Some(value);
+    }
+
+    // It may continue in the next chunk.
+    let mut bytes = Vec::new();
+    while bytes.len() < VARINT_SIZE_MAX && bytes.last().is_none_or(|byte| 0x80 <= *byte) {
+        bytes.push(source.try_get_u8().ok()?);
+    }
+    read(&mut &bytes[..])
 }

@@ -26,6 +26,7 @@ use super::cell::Cell;
 use super::elements::Elements;
 use super::page::{Page, Summary};
 use super::{Dot, Sibling, Timestamp, VersionSet, VersionVector};
+pub(super) use crate::format::varint::{take as take_number, write as put_number};
 
 const FORMAT: u8 = 1;
 const FORMAT_WITH_RENEWALS: u8 = 2;
@@ -191,24 +192,4 @@ pub(super) fn put_dot(dot: Dot, target: &mut Vec<u8>) {
 pub(super) fn take_dot(source: &mut impl Buf) -> Option<Dot> {
     let actor = source.try_get_u64_le().ok()?;
     Some(Dot { actor, counter: take_number(source).filter(|counter| *counter != 0)? })
-}
-
-pub(super) fn put_number(mut number: u64, target: &mut Vec<u8>) {
-    while 0x80 <= number {
-        target.push(number as u8 | 0x80);
-        number >>= 7;
-    }
-    target.push(number as u8);
-}
-
-pub(super) fn take_number(source: &mut impl Buf) -> Option<u64> {
-    let mut number = 0;
-    for shift in (0..u64::BITS).step_by(7) {
-        let byte = source.try_get_u8().ok()?;
-        number |= u64::from(byte & 0x7f) << shift;
-        if byte < 0x80 {
-            return Some(number);
-        }
-    }
-    None
 }

@@ -11,6 +11,8 @@
 
 use std::borrow::Cow;
 
+pub(super) use evenkeel_engine::write_varint as put_number;
+
 use super::branch::Branch;
 use super::leaf;
 use super::node_index::EncodedNode;
@@ -151,15 +153,6 @@ impl Default for Subtree<'_> {
     fn default() -> Self {
         Subtree::new(TreeNode::StoredLeaf(EncodedNode::default()), 0)
     }
-}
-
-#[inline]
-pub(super) fn put_number(mut number: u64, target: &mut Vec<u8>) {
-    while 0x80 <= number {
-        target.push(number as u8 | 0x80);
-        number >>= 7;
-    }
-    target.push(number as u8);
 }
 
 #[inline(always)]

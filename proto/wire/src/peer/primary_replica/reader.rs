@@ -80,15 +80,7 @@ impl<'a> Fields<'a> {
     #[inline]
     fn varint_after(&mut self, key: u8) -> Option<u64> {
         self.0.split_off_first().filter(|it| **it == key)?;
-        let mut value = 0;
-        for index in 0..10 {
-            let byte = *self.0.split_off_first()?;
-            value |= u64::from(byte & 0x7f) << (7 * index);
-            if byte < 0x80 {
-                return (index < 9 || byte < 2).then_some(value);
-            }
-        }
-        None
+        prost::encoding::decode_varint(&mut self.0).ok()
     }
 }
 
