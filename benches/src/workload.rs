@@ -5,6 +5,7 @@ use std::io::Write;
 use std::str::FromStr;
 
 use clap::{Args, ValueEnum};
+use evenkeel_core::scramble::{mix, split_mix};
 
 use crate::load::{Operation, Source, Verb};
 use crate::resp::Outcome;
@@ -115,8 +116,7 @@ impl Random {
     }
 
     pub(crate) fn draw(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        mixed(self.0)
+        split_mix(&mut self.0)
     }
 
     /// Returns a nearly uniform number in `0..end`.
@@ -127,13 +127,6 @@ impl Random {
     fn fraction(&mut self) -> f64 {
         (self.draw() >> 11) as f64 / (1_u64 << 53) as f64
     }
-}
-
-/// The SplitMix64 finalizer: a bijection that scatters adjacent numbers.
-pub(crate) fn mixed(number: u64) -> u64 {
-    let number = (number ^ (number >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    let number = (number ^ (number >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    number ^ (number >> 31)
 }
 
 /// Generates Zipf-distributed ranks with YCSB's algorithm (Gray et al., Quickly Generating
@@ -198,7 +191,7 @@ impl Workload {
             keys: arguments.keys,
             zipf,
             value: value(arguments.value_size),
-            random: Random::new(mixed(arguments.seed).wrapping_add(mixed(stream))),
+            random: Random::new(mix(arguments.seed).wrapping_add(mix(stream))),
             follow_ups: BTreeMap::new(),
         }
     }
@@ -207,7 +200,7 @@ impl Workload {
         let verb = self.mix.draw(&mut self.random);
         let key = match &self.zipf {
             None => self.random.below(self.keys),
-            Some(zipf) => mixed(zipf.draw(&mut self.random)) % self.keys,
+            Some(zipf) => mix(zipf.draw(&mut self.random)) % self.keys,
         };
         Operation { verb, key }
     }

@@ -5,6 +5,9 @@
 
 use std::time::Duration;
 
+pub use evenkeel_core::scramble::mix;
+use evenkeel_core::scramble::split_mix;
+
 /// One random stream: SplitMix64 (Steele, Lea and Flood, "Fast splittable pseudorandom number
 /// generators", 2014). Not suitable for cryptography.
 #[derive(Debug, Clone)]
@@ -26,8 +29,7 @@ impl Random {
 
     /// Returns a uniformly distributed number.
     pub fn next_u64(&mut self) -> u64 {
-        self.state = self.state.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        mix(self.state)
+        split_mix(&mut self.state)
     }
 
     /// Returns a number below `bound`, which must not be zero.
@@ -118,13 +120,6 @@ impl Moments {
         }
         &mut self.stream
     }
-}
-
-/// The SplitMix64 finalizer: each input bit affects each output bit.
-pub fn mix(value: u64) -> u64 {
-    let value = (value ^ (value >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    let value = (value ^ (value >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    value ^ (value >> 31)
 }
 
 #[cfg(test)]

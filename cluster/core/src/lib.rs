@@ -20,7 +20,8 @@ mod compat;
 pub mod planted;
 #[doc(hidden)]
 pub mod probes;
-mod scramble;
+#[doc(hidden)]
+pub mod scramble;
 
 #[doc(hidden)]
 pub use self::compat::bugs;

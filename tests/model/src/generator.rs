@@ -46,7 +46,7 @@ pub struct GeneratorOptions {
 #[derive(Debug)]
 pub struct Generator {
     options: GeneratorOptions,
-    random_state: u64,
+    random: crate::Random,
     /// The current keys of each hash tag.
     keys: Vec<Vec<Vec<u8>>>,
     /// The hash tag of the current sequence, as an index into `keys`.
@@ -86,7 +86,7 @@ impl Generator {
         let (keyspace_commands, key_commands) = commands.partition(|it| is_keyspace_command(it));
         let mut generator = Generator {
             options: options.clone(),
-            random_state: seed,
+            random: crate::Random(seed),
             keys: Vec::new(),
             tag: 0,
             is_one_tag: false,
@@ -323,12 +323,8 @@ impl Generator {
         self.below(count) == 0
     }
 
-    /// Returns a number below `bound`, from SplitMix64.
+    /// Returns a number below `bound`.
     fn below(&mut self, bound: usize) -> usize {
-        self.random_state = self.random_state.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut mixed = self.random_state;
-        mixed = (mixed ^ mixed >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        mixed = (mixed ^ mixed >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
-        ((mixed ^ mixed >> 31) % bound as u64) as usize
+        self.random.below(bound as u64) as usize
     }
 }

@@ -23,6 +23,7 @@ mod difference;
 mod generator;
 #[doc(hidden)]
 pub mod history;
+mod random;
 mod reply;
 pub mod scan;
 #[doc(hidden)]
@@ -37,6 +38,8 @@ pub use self::difference::{Difference, Server};
 pub use self::generator::{Generator, GeneratorOptions};
 #[doc(hidden)]
 pub use self::generator::{SHORT_LIFETIME_MS_MAX, Theme};
+#[doc(hidden)]
+pub use self::random::Random;
 pub use self::reply::Reply;
 pub use self::state::{Interval, Time};
 

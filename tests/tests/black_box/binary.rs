@@ -175,11 +175,9 @@ impl Drop for TempDir {
 pub(crate) fn incompressible(number: u64, size: usize) -> Vec<u8> {
     // Without optimization, this loop is much faster than an iterator over the bytes.
     let mut bytes = Vec::with_capacity(size);
-    for word in 0..size as u64 / 8 {
-        let mut mixed = (number << 32 | word).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-        mixed = (mixed ^ mixed >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        mixed = (mixed ^ mixed >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
-        bytes.extend_from_slice(&(mixed ^ mixed >> 31).to_le_bytes());
+    let mut random = evenkeel_model::Random(number << 32);
+    for _ in 0..size / 8 {
+        bytes.extend_from_slice(&random.draw().to_le_bytes());
     }
     bytes
 }

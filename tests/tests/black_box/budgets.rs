@@ -3,6 +3,8 @@
 use std::fs;
 use std::thread;
 
+use evenkeel_model::Random;
+
 use crate::binary::{TempDir, signal};
 use crate::cluster::free_ports;
 use crate::resp::{Reply, Resp};
@@ -20,18 +22,6 @@ const PIPELINE_COUNT: u64 = 300;
 const PIPELINE_SIZE: u64 = 64;
 /// Keys per client. With their values they total several times the budget.
 const KEY_COUNT: u64 = 60_000;
-
-/// A pseudo-random number generator (SplitMix64).
-pub(crate) struct Random(pub(crate) u64);
-
-impl Random {
-    pub(crate) fn below(&mut self, end: u64) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        (mixed ^ (mixed >> 31)) % end
-    }
-}
 
 /// Returns a random command: a small, large or expiring write, a delete, or a read.
 fn command(random: &mut Random, client: u64) -> Vec<Vec<u8>> {

@@ -9,10 +9,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use evenkeel_model::Random;
+
 use self::container::Container;
 use self::load::{Client, Failure, LARGE_VALUES, LARGE_WORK, ORDINARY, Round, STALLS};
 use crate::binary::{TempDir, run};
-use crate::budgets::Random;
 use crate::cluster::{Cluster, wait_until};
 use crate::node_budget;
 use crate::resp::{Reply, Resp, words};

@@ -4,8 +4,9 @@ use std::io::{self, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
+use evenkeel_model::Random;
+
 use crate::binary::incompressible;
-use crate::budgets::Random;
 use crate::resp::{Reply, Resp, encoded};
 
 const MIB: usize = 1 << 20;
