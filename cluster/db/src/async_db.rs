@@ -18,14 +18,13 @@ use crate::{Batch, Error, Options, Result, Scan, Stream};
 /// Dropping the last handle blocks until the database is closed, so await [`AsyncDb::close`] first.
 ///
 /// ```
-/// # let dir = std::env::temp_dir().join(format!("evenkeel-db-async-doc-{}", std::process::id()));
+/// # let dir = tempfile::tempdir()?;
 /// # pollster::block_on(async {
 /// let db = evenkeel_db::AsyncDb::open(&dir).await?;
 /// db.put("greeting", "hello").await?;
 /// assert_eq!(db.get("greeting").await?, Some(b"hello".to_vec()));
 /// db.close().await
 /// # })?;
-/// # std::fs::remove_dir_all(dir)?;
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 #[derive(Clone)]

@@ -8,7 +8,7 @@
 //!
 //! use evenkeel_db::{Batch, Db, Scan};
 //!
-//! # let dir = std::env::temp_dir().join(format!("evenkeel-db-doc-{}", std::process::id()));
+//! # let dir = tempfile::tempdir()?;
 //! let db = Db::open(&dir)?;
 //! db.put("user:1", "Ada")?;
 //! db.put_with_ttl("session:9", "user:1", Duration::from_secs(3600))?;
@@ -20,7 +20,6 @@
 //! let users = db.scan(Scan::prefix("user:")).collect::<Result<Vec<_>, _>>()?;
 //! assert_eq!(users[1].value, b"Grace");
 //! # drop(db);
-//! # std::fs::remove_dir_all(dir)?;
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!

@@ -14,21 +14,11 @@ const HOUR: Duration = Duration::from_secs(3600);
 /// Makes a test the child process of itself, with this directory.
 const CHILD_DIR: &str = "EVENKEEL_DB_CHILD_DIR";
 
-struct TempDir(PathBuf);
-
-impl TempDir {
-    fn new(name: &str) -> TempDir {
-        TempDir(
-            PathBuf::from(env!("CARGO_TARGET_TMPDIR"))
-                .join(format!("db-{name}-{}", std::process::id())),
-        )
-    }
-}
-
-impl Drop for TempDir {
-    fn drop(&mut self) {
-        std::fs::remove_dir_all(&self.0).ok();
-    }
+/// Returns a path that does not exist yet, and the directory that has it until it is dropped.
+fn new_path() -> (PathBuf, tempfile::TempDir) {
+    // Use the target directory, because /tmp may be a memory file system.
+    let parent = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a new directory");
+    (parent.path().join("data"), parent)
 }
 
 fn kind<T: std::fmt::Debug>(result: Result<T>) -> ErrorKind {
@@ -51,8 +41,8 @@ fn noise(size: usize, mut state: u64) -> Vec<u8> {
 
 #[test]
 fn values_and_ttls_survive_a_reopening() {
-    let dir = TempDir::new("reopen");
-    let db = Db::open(&dir.0).unwrap();
+    let (dir, _parent) = new_path();
+    let db = Db::open(&dir).unwrap();
     let large = noise(8 << 20, 1);
     db.put("", "").unwrap();
     db.put(b"\0\xff", &large).unwrap();
@@ -66,10 +56,10 @@ fn values_and_ttls_survive_a_reopening() {
         [db.set_ttl("deleted", None), db.set_ttl("deleted", Some(HOUR))],
         [Ok(false), Ok(false)]
     );
-    assert_eq!(kind(Db::open(&dir.0)), ErrorKind::Locked);
+    assert_eq!(kind(Db::open(&dir)), ErrorKind::Locked);
     drop(db);
 
-    let db = Db::open(&dir.0).unwrap();
+    let db = Db::open(&dir).unwrap();
     assert_eq!(db.get(""), Ok(Some(Vec::new())));
     assert!(db.get(b"\0\xff") == Ok(Some(large)));
     assert!(matches!(db.ttl("hour"), Ok(Ttl::Remaining(left)) if HOUR / 2 < left && left < HOUR));
@@ -80,13 +70,13 @@ fn values_and_ttls_survive_a_reopening() {
     let clone = db.clone();
     assert_eq!([db.close(), db.close()], [Ok(()), Ok(())]);
     assert_eq!(kind(clone.get("kept")), ErrorKind::Closed);
-    assert_eq!(Db::open(&dir.0).unwrap().get("kept"), Ok(Some(b"1".to_vec())));
+    assert_eq!(Db::open(&dir).unwrap().get("kept"), Ok(Some(b"1".to_vec())));
 }
 
 #[test]
 fn compare_and_set_counts_each_increment_once() {
-    let dir = TempDir::new("cas");
-    let db = Db::open(&dir.0).unwrap();
+    let (dir, _parent) = new_path();
+    let db = Db::open(&dir).unwrap();
     std::thread::scope(|scope| {
         for _ in 0..4 {
             scope.spawn(|| {
@@ -117,8 +107,8 @@ fn compare_and_set_counts_each_increment_once() {
 
 #[test]
 fn scans_return_their_keys_in_order() {
-    let dir = TempDir::new("scan");
-    let db = Db::open(&dir.0).unwrap();
+    let (dir, _parent) = new_path();
+    let db = Db::open(&dir).unwrap();
     let mut batch = Batch::new();
     let numbered = Vec::from_iter((0..500).map(|number| format!("n:{number:03}").into_bytes()));
     numbered.iter().for_each(|key| _ = batch.put(key, key));
@@ -136,14 +126,14 @@ fn scans_return_their_keys_in_order() {
     );
     assert!(db.scan(Scan::prefix("n:")).map(Result::unwrap).all(|entry| entry.key == entry.value));
     drop(db);
-    let db = Db::open_with(&dir.0, Options::new().ordered(false)).unwrap();
+    let db = Db::open_with(&dir, Options::new().ordered(false)).unwrap();
     assert_eq!(Vec::from_iter(db.scan(Scan::all()).map(kind)), [ErrorKind::InvalidInput]);
 }
 
 #[test]
 fn futures_run_concurrently_on_another_thread() {
-    let dir = TempDir::new("async");
-    let path = dir.0.clone();
+    let (dir, _parent) = new_path();
+    let path = dir.clone();
     let work = async move {
         let db = AsyncDb::open(path).await?;
         try_join_all((0..5000_u32).map(|number| db.put(number.to_string(), "v"))).await?;
@@ -159,9 +149,9 @@ fn futures_run_concurrently_on_another_thread() {
 
 #[test]
 fn invalid_input_changes_nothing() {
-    let dir = TempDir::new("invalid");
-    assert_eq!(kind(Db::open_with(&dir.0, Options::new().disk_max(1000))), ErrorKind::InvalidInput);
-    let db = Db::open(&dir.0).unwrap();
+    let (dir, _parent) = new_path();
+    assert_eq!(kind(Db::open_with(&dir, Options::new().disk_max(1000))), ErrorKind::InvalidInput);
+    let db = Db::open(&dir).unwrap();
     let value = vec![0; 8 << 20];
     let results = [
         db.put([0; 4097], ""),
@@ -180,8 +170,8 @@ fn invalid_input_changes_nothing() {
 #[test]
 #[ignore = "ci"]
 fn the_largest_batches_are_written() {
-    let dir = TempDir::new("large");
-    let db = Db::open(&dir.0).unwrap();
+    let (dir, _parent) = new_path();
+    let db = Db::open(&dir).unwrap();
     let value = noise(7 << 20, 2);
     let mut small = Batch::new();
     db.write(Batch::new().put("a", &value).put("b", &value).put("c", &value).put("d", &value))
@@ -193,21 +183,21 @@ fn the_largest_batches_are_written() {
 
 #[test]
 fn a_directory_with_other_or_corrupt_files_is_refused() {
-    let dir = TempDir::new("corrupt");
-    std::fs::create_dir_all(&dir.0).unwrap();
-    let notes = dir.0.join("notes.txt");
+    let (dir, _parent) = new_path();
+    std::fs::create_dir_all(&dir).unwrap();
+    let notes = dir.join("notes.txt");
     std::fs::write(&notes, "mine").unwrap();
     assert_eq!(
-        [kind(Db::open(&dir.0)), kind(Db::open(&notes))],
+        [kind(Db::open(&dir)), kind(Db::open(&notes))],
         [ErrorKind::Incompatible, ErrorKind::Io]
     );
     std::fs::remove_file(notes).unwrap();
 
-    let db = Db::open(&dir.0).unwrap();
+    let db = Db::open(&dir).unwrap();
     let value = noise(1000, 3);
     db.put("k", &value).unwrap();
     drop(db);
-    for entry in std::fs::read_dir(&dir.0).unwrap() {
+    for entry in std::fs::read_dir(&dir).unwrap() {
         let path = entry.unwrap().path();
         let mut bytes = std::fs::read(&path).unwrap();
         if let Some(offset) = bytes.windows(16).position(|window| window == &value[500..516]) {
@@ -215,32 +205,32 @@ fn a_directory_with_other_or_corrupt_files_is_refused() {
             std::fs::write(path, bytes).unwrap();
         }
     }
-    assert_eq!(kind(Db::open(&dir.0).and_then(|db| db.get("k"))), ErrorKind::Corrupt);
-    std::fs::write(dir.0.join("SUPER"), noise(8192, 4)).unwrap();
-    assert_eq!(kind(Db::open(&dir.0)), ErrorKind::Corrupt);
+    assert_eq!(kind(Db::open(&dir).and_then(|db| db.get("k"))), ErrorKind::Corrupt);
+    std::fs::write(dir.join("SUPER"), noise(8192, 4)).unwrap();
+    assert_eq!(kind(Db::open(&dir)), ErrorKind::Corrupt);
 }
 
 #[test]
 fn a_directory_whose_first_open_was_interrupted_opens() {
-    let dir = TempDir::new("interrupted");
-    let marker = dir.0.join("CREATING");
-    std::fs::create_dir_all(&dir.0).unwrap();
-    std::fs::write(dir.0.join("SUPER"), [0; 8192]).unwrap();
-    assert_eq!(kind(Db::open(&dir.0)), ErrorKind::Corrupt, "it may have lost its data");
+    let (dir, _parent) = new_path();
+    let marker = dir.join("CREATING");
+    std::fs::create_dir_all(&dir).unwrap();
+    std::fs::write(dir.join("SUPER"), [0; 8192]).unwrap();
+    assert_eq!(kind(Db::open(&dir)), ErrorKind::Corrupt, "it may have lost its data");
     std::fs::write(&marker, "").unwrap();
-    Db::open(&dir.0).unwrap().put("k", "v").unwrap();
+    Db::open(&dir).unwrap().put("k", "v").unwrap();
     assert!(!marker.exists());
 
     // The mark alone deletes nothing.
     std::fs::write(&marker, "").unwrap();
-    assert_eq!(Db::open(&dir.0).unwrap().get("k").unwrap().unwrap(), b"v");
+    assert_eq!(Db::open(&dir).unwrap().get("k").unwrap().unwrap(), b"v");
 }
 
 #[test]
 #[ignore = "ci"]
 fn a_full_disk_refuses_writes_until_keys_are_deleted() {
-    let dir = TempDir::new("full");
-    let db = Db::open_with(&dir.0, Options::new().disk_max(128 << 20)).unwrap();
+    let (dir, _parent) = new_path();
+    let db = Db::open_with(&dir, Options::new().disk_max(128 << 20)).unwrap();
     let value = noise(512 << 10, 5);
     let put = |number: u32| db.put(number.to_string(), &value);
     let (count, error) = (0..300).find_map(|number| Some((number, put(number).err()?))).unwrap();
@@ -262,14 +252,14 @@ fn a_killed_process_leaves_each_batch_whole() {
             writeln!(std::io::stdout(), "\nwritten {round}").unwrap();
         }
     }
-    let dir = TempDir::new("kill");
+    let (dir, _parent) = new_path();
     let mut command = Command::new(std::env::current_exe().unwrap());
     command.args(["--exact", "a_killed_process_leaves_each_batch_whole", "--nocapture"]);
-    let mut process = command.env(CHILD_DIR, &dir.0).stdout(Stdio::piped()).spawn().unwrap();
+    let mut process = command.env(CHILD_DIR, &dir).stdout(Stdio::piped()).spawn().unwrap();
     let mut lines = BufReader::new(process.stdout.take().unwrap()).lines();
     assert!(lines.any(|line| line.unwrap() == "written 20"));
     process.kill().and_then(|()| process.wait()).unwrap();
-    let db = Db::open(&dir.0).unwrap();
+    let db = Db::open(&dir).unwrap();
     let values = Vec::from_iter(db.scan(Scan::all()).map(|entry| entry.unwrap().value));
     assert_eq!(values, vec![values[0].clone(); KEY_COUNT]);
     assert!(20 <= str::from_utf8(&values[0]).unwrap().parse::<u32>().unwrap());

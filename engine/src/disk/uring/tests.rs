@@ -66,7 +66,8 @@ fn an_operation_in_flight_keeps_the_directory_locked() {
     let Ok(mut ring) = probe() else {
         return writeln!(io::stderr(), "skipped: io_uring cannot be used here").unwrap();
     };
-    let path = std::env::temp_dir().join(format!("evenkeel-under-way-{}", std::process::id()));
+    let temp = tempfile::tempdir().unwrap();
+    let path = temp.path().to_owned();
     let directory = Directory::open(&path).unwrap();
     let area = Area::Segment(1);
     let pipe = path.join(AreaName(area).to_string());
@@ -79,5 +80,4 @@ fn an_operation_in_flight_keeps_the_directory_locked() {
     std::fs::write(&pipe, "ends it").unwrap();
     ring.submit_and_wait(1).unwrap();
     assert!(Directory::open(&path).is_ok());
-    std::fs::remove_dir_all(&path).unwrap();
 }

@@ -18,23 +18,11 @@ use evenkeel_engine::disk::{
 use evenkeel_engine::inspect::{Finding, inspect};
 use evenkeel_engine::{Engine, EngineError, Event, Options, Record, RecordKind, Sequence};
 
-/// A directory that is removed when the test ends.
-struct TempDir(PathBuf);
-
-impl TempDir {
-    fn new(name: &str) -> TempDir {
-        // Use the target directory, because /tmp may be a memory file system.
-        let path =
-            Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("{name}-{}", std::process::id()));
-        let _missing = fs::remove_dir_all(&path);
-        TempDir(path)
-    }
-}
-
-impl Drop for TempDir {
-    fn drop(&mut self) {
-        let _missing = fs::remove_dir_all(&self.0);
-    }
+/// Returns a path that does not exist yet, and the directory that has it until it is dropped.
+fn new_path() -> (PathBuf, tempfile::TempDir) {
+    // Use the target directory, because /tmp may be a memory file system.
+    let parent = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a new directory");
+    (parent.path().join("data"), parent)
 }
 
 struct Unpark(thread::Thread);
@@ -95,8 +83,8 @@ fn record(position: u64, payload: &[u8]) -> Record<'_> {
 /// Writes values of many sizes over several segments and reads them after a crash and after a clean
 /// stop.
 fn check_backend(backend: Backend, name: &str) {
-    let dir = TempDir::new(name);
-    let Some(first) = disk(&dir.0, backend) else { return };
+    let (dir, _parent) = new_path();
+    let Some(first) = disk(&dir, backend) else { return };
     println!("{}", first.name());
     let payloads: Vec<Vec<u8>> =
         (0..60_u64).map(|i| vec![i as u8 + 1; (i * i * i * 5 % 1_000_000) as usize]).collect();
@@ -120,7 +108,7 @@ fn check_backend(backend: Backend, name: &str) {
         // Dropping the engine without closing it looks like a crash.
     });
     for clean in [false, true] {
-        let again = disk(&dir.0, backend).expect("the backend was available before");
+        let again = disk(&dir, backend).expect("the backend was available before");
         let mut replayed = Replayed::default();
         block_on(async {
             let (mut engine, opened) =
@@ -171,9 +159,9 @@ impl Disk for Recording {
 
 #[test]
 fn only_a_series_of_small_commits_is_padded() {
-    let dir = TempDir::new("padding");
+    let (dir, _parent) = new_path();
     let recorded = Rc::new(RefCell::default());
-    let disk = Box::new(Recording(open_disk(&dir.0).unwrap(), Rc::clone(&recorded)));
+    let disk = Box::new(Recording(open_disk(&dir).unwrap(), Rc::clone(&recorded)));
     let options = Options { compress: false, ..options() };
     block_on(async {
         let mut engine = Engine::create(disk, options, identity()).await.unwrap();
@@ -192,7 +180,7 @@ fn only_a_series_of_small_commits_is_padded() {
         engine.close().await.unwrap();
     });
     let mut replayed = Replayed::default();
-    block_on(Engine::open(open_disk(&dir.0).unwrap(), self::options(), &mut replayed)).unwrap();
+    block_on(Engine::open(open_disk(&dir).unwrap(), self::options(), &mut replayed)).unwrap();
     assert_eq!(replayed.0.len(), 90);
 }
 
@@ -235,13 +223,13 @@ fn a_flood_of_operations_of_every_class_completes() {
     let read =
         |block| Operation::Read { area, offset: offset(block), buffer: Buffer::zeroed(BLOCK_SIZE) };
     for backend in [Backend::IoUring, Backend::ThreadPool] {
-        let dir = TempDir::new(&format!("flood-{backend:?}"));
-        let Some(mut first) = disk(&dir.0, backend) else { continue };
+        let (dir, _parent) = new_path();
+        let Some(mut first) = disk(&dir, backend) else { continue };
         first.submit(Ticket(0), Operation::Create { area, size: offset(COUNT) });
         assert!(completions(&mut *first, 1)[0].result.is_ok());
         flood(&mut *first, (0..COUNT).map(write));
         drop(first);
-        let mut again = disk(&dir.0, backend).expect("the backend was available before");
+        let mut again = disk(&dir, backend).expect("the backend was available before");
         flood(&mut *again, (0..COUNT).map(read));
         for (block, completion) in (0..COUNT).zip(completions(&mut *again, COUNT)) {
             let found = completion.buffer.expect("a read returns its buffer");
@@ -262,50 +250,50 @@ fn the_thread_pool_stores_and_returns_data() {
 
 #[test]
 fn a_directory_is_locked_by_one_process_at_a_time() {
-    let dir = TempDir::new("busy");
-    let first = open_disk(&dir.0).expect("a new directory");
-    let error = open_disk(&dir.0).err().expect("the directory is locked");
+    let (dir, _parent) = new_path();
+    let first = open_disk(&dir).expect("a new directory");
+    let error = open_disk(&dir).err().expect("the directory is locked");
     assert!(matches!(error, EngineError::Locked { .. }), "{error}");
     let text = error.to_string();
-    assert!(text.contains(&*dir.0.to_string_lossy()) && text.contains("in use"), "{text}");
+    assert!(text.contains(&*dir.to_string_lossy()) && text.contains("in use"), "{text}");
     drop(first);
-    open_disk(&dir.0).expect("the lock was released");
+    open_disk(&dir).expect("the lock was released");
 }
 
 #[test]
 fn a_foreign_directory_is_recognized() {
-    let dir = TempDir::new("states");
-    let state = || directory_state(&dir.0, &[]).expect("the directory is readable");
+    let (dir, _parent) = new_path();
+    let state = || directory_state(&dir, &[]).expect("the directory is readable");
     assert_eq!(state(), DirectoryState::Empty);
-    fs::create_dir_all(dir.0.join("lost+found")).expect("a directory");
+    fs::create_dir_all(dir.join("lost+found")).expect("a directory");
     assert_eq!(state(), DirectoryState::Empty);
-    fs::write(dir.0.join("thesis.tex"), "precious").expect("a file");
-    fs::write(dir.0.join("segment-1.log"), "a foreign file").expect("a foreign file");
+    fs::write(dir.join("thesis.tex"), "precious").expect("a file");
+    fs::write(dir.join("segment-1.log"), "a foreign file").expect("a foreign file");
     assert_eq!(state(), DirectoryState::Foreign);
-    let engine = block_on(Engine::create(open_disk(&dir.0).expect("free"), options(), identity()));
+    let engine = block_on(Engine::create(open_disk(&dir).expect("free"), options(), identity()));
     drop(engine.expect("`create` ignores foreign files"));
     assert_eq!(state(), DirectoryState::Evenkeel);
-    let kept = fs::read_to_string(dir.0.join("thesis.tex")).expect("the file still exists");
+    let kept = fs::read_to_string(dir.join("thesis.tex")).expect("the file still exists");
     assert_eq!(kept, "precious");
 }
 
 #[test]
 fn a_file_in_place_of_the_directory_is_a_clear_error() {
-    let dir = TempDir::new("file");
-    fs::write(&dir.0, "a file").expect("a file");
-    let error = open_disk(&dir.0).err().expect("not a directory");
-    assert!(error.to_string().contains(&*dir.0.to_string_lossy()), "{error}");
-    fs::remove_file(&dir.0).expect("the file exists");
+    let (dir, _parent) = new_path();
+    fs::write(&dir, "a file").expect("a file");
+    let error = open_disk(&dir).err().expect("not a directory");
+    assert!(error.to_string().contains(&*dir.to_string_lossy()), "{error}");
+    fs::remove_file(&dir).expect("the file exists");
 }
 
 #[test]
 fn an_incomplete_segment_is_removed() {
-    let dir = TempDir::new("half");
-    let disk = open_disk(&dir.0).expect("a new directory");
+    let (dir, _parent) = new_path();
+    let disk = open_disk(&dir).expect("a new directory");
     drop(block_on(Engine::create(disk, options(), identity())).expect("a new directory"));
-    let incomplete = dir.0.join("segment-00000002.log.creating");
+    let incomplete = dir.join("segment-00000002.log.creating");
     fs::write(&incomplete, "zeros, some").expect("a file");
-    let disk = open_disk(&dir.0).expect("free");
+    let disk = open_disk(&dir).expect("free");
     let mut replayed = Replayed::default();
     block_on(Engine::open(disk, options(), &mut replayed)).expect("an intact log");
     assert!(!incomplete.exists());
@@ -313,8 +301,8 @@ fn an_incomplete_segment_is_removed() {
 
 #[test]
 fn inspection_reports_content_and_corruption() {
-    let dir = TempDir::new("inspect");
-    let disk = open_disk(&dir.0).expect("a new directory");
+    let (dir, _parent) = new_path();
+    let disk = open_disk(&dir).expect("a new directory");
     block_on(async {
         let mut engine =
             Engine::create(disk, options(), identity()).await.expect("a new directory");
@@ -328,7 +316,7 @@ fn inspection_reports_content_and_corruption() {
     });
     let findings_now = || {
         let mut findings = Vec::new();
-        inspect(&dir.0, &mut |finding| findings.push(finding)).expect("the directory is readable");
+        inspect(&dir, &mut |finding| findings.push(finding)).expect("the directory is readable");
         findings
     };
     let intact = findings_now();
@@ -354,7 +342,7 @@ fn inspection_reports_content_and_corruption() {
     assert_eq!(rest.last(), Some(&unused));
     assert!(!intact.iter().any(|finding| matches!(finding, Finding::Damage { .. })));
 
-    let path = dir.0.join("segment-00000001.log");
+    let path = dir.join("segment-00000001.log");
     let mut bytes = fs::read(&path).expect("the file exists");
     bytes[4096] ^= 1;
     fs::write(&path, bytes).expect("the file is writable");
@@ -364,14 +352,14 @@ fn inspection_reports_content_and_corruption() {
     // A recycled file that is not yet reused has a new number and a zeroed first block.
     let mut bytes = fs::read(&path).expect("the file exists");
     bytes[..4096].fill(0);
-    fs::write(dir.0.join("segment-00000009.log"), bytes).expect("the file is writable");
+    fs::write(dir.join("segment-00000009.log"), bytes).expect("the file is writable");
     assert_eq!(
         findings_now().last(),
         Some(&Finding::Unused { segment: 9, offset: 0, size: 4_194_304 })
     );
 
     // A running node removes a segment while the superblock is being inspected.
-    let inspected = inspect(&dir.0, &mut |_| drop(fs::remove_file(&path)));
+    let inspected = inspect(&dir, &mut |_| drop(fs::remove_file(&path)));
     inspected.expect("a removed file is skipped");
 }
 
@@ -379,12 +367,12 @@ fn inspection_reports_content_and_corruption() {
 #[test]
 fn new_files_are_overwritten_in_place() {
     use rustix::fs::{IFlags, ioctl_getflags, ioctl_setflags};
-    let dir = TempDir::new("in-place");
-    block_on(Engine::create(open_disk(&dir.0).unwrap(), options(), identity())).unwrap();
+    let (dir, _parent) = new_path();
+    block_on(Engine::create(open_disk(&dir).unwrap(), options(), identity())).unwrap();
     let has_flag =
         |file: &fs::File| ioctl_getflags(file).is_ok_and(|flags| flags.contains(IFlags::NOCOW));
-    let files: Vec<_> = fs::read_dir(&dir.0).unwrap().map(|entry| entry.unwrap().path()).collect();
-    let probe = fs::File::create(dir.0.join("probe")).unwrap();
+    let files: Vec<_> = fs::read_dir(&dir).unwrap().map(|entry| entry.unwrap().path()).collect();
+    let probe = fs::File::create(dir.join("probe")).unwrap();
     if ioctl_setflags(&probe, IFlags::NOCOW).is_err() || !has_flag(&probe) {
         return skipped("this file system has no copy-on-write flag");
     }

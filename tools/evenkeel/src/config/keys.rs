@@ -241,25 +241,9 @@ pub(super) fn nearest<'a>(wrong: &str, names: impl Iterator<Item = &'a String>) 
     names
         .map(|name| {
             let misplaced = wrong.contains('.') && last(wrong) == last(name);
-            (if misplaced { 1 } else { edit_distance(wrong, name) }, name.as_str())
+            (if misplaced { 1 } else { strsim::levenshtein(wrong, name) }, name.as_str())
         })
         .min()
         .filter(|(edit_distance, _)| *edit_distance <= TYPO_DISTANCE_MAX)
         .map(|(_, name)| name)
-}
-
-/// Levenshtein distance between `from` and `to` (Wagner & Fischer, 1974).
-fn edit_distance(from: &str, to: &str) -> usize {
-    let to: Vec<char> = to.chars().collect();
-    let mut row: Vec<usize> = (0..=to.len()).collect();
-    for (above, letter) in from.chars().enumerate() {
-        let mut diagonal = row[0];
-        row[0] = above + 1;
-        for index in 0..to.len() {
-            let substituted = diagonal + usize::from(letter != to[index]);
-            diagonal = row[index + 1];
-            row[index + 1] = substituted.min(diagonal + 1).min(row[index] + 1);
-        }
-    }
-    row[to.len()]
 }

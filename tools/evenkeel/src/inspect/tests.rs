@@ -1,21 +1,21 @@
 use std::fs;
-use std::path::PathBuf;
 
 use evenkeel_engine::disk::open_disk;
 use evenkeel_engine::inspect::inspect;
 use evenkeel_engine::{Engine, Identity, Options, Record, RecordKind};
 use evenkeel_runtime::block_on;
+use tempfile::TempDir;
 
 use super::{Summary, identity, stream_name};
 
 /// Creates a cleanly closed data directory whose log has five entries.
-fn data_dir(name: &str) -> PathBuf {
-    let dir = std::env::temp_dir().join(format!("evenkeel-inspect-{name}-{}", std::process::id()));
-    fs::remove_dir_all(&dir).ok();
+fn data_dir() -> TempDir {
+    let dir = tempfile::tempdir().unwrap();
     let identity = Identity { cluster: 7, node: 3, name: "node-3".to_owned() };
     let options = Options { segment_size: 8 << 20, ..Options::default() };
     block_on(async {
-        let mut engine = Engine::create(open_disk(&dir).unwrap(), options, identity).await.unwrap();
+        let mut engine =
+            Engine::create(open_disk(dir.path()).unwrap(), options, identity).await.unwrap();
         for position in 1..=5 {
             let kind = RecordKind::Entry;
             let payload = b"payload".as_slice();
@@ -30,7 +30,8 @@ fn data_dir(name: &str) -> PathBuf {
 
 #[test]
 fn a_data_directory_is_summarized() {
-    let dir = data_dir("described");
+    let temp = data_dir();
+    let dir = temp.path().to_owned();
     let mut summary = Summary { details: Some(String::new()), ..Summary::default() };
     inspect(&dir, &mut |finding| summary.add(finding)).unwrap();
     let text = summary.describe();
@@ -44,12 +45,12 @@ fn a_data_directory_is_summarized() {
         assert!(text.contains(line), "{line:?} is missing in:\n{text}");
     }
     assert!(!text.contains("damage"), "{text}");
-    fs::remove_dir_all(dir).unwrap();
 }
 
 #[test]
 fn the_identity_is_read_from_the_intact_superblock_copy() {
-    let dir = data_dir("identity");
+    let temp = data_dir();
+    let dir = temp.path().to_owned();
     let cluster = 7;
     let name = "node-3";
     let found = || identity(&dir).map(|found| found.map(|found| (found.cluster, found.name)));
@@ -67,7 +68,6 @@ fn the_identity_is_read_from_the_intact_superblock_copy() {
         failure.contains("no copy of its superblock can be read (damaged; damaged)"),
         "{failure}"
     );
-    fs::remove_dir_all(&dir).unwrap();
     assert_eq!(found().unwrap(), None);
 }
 

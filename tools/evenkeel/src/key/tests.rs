@@ -5,15 +5,12 @@ use evenkeel_engine::{Identity, Options, Record, RecordKind, Replay};
 
 use super::*;
 
-struct TempDir(PathBuf);
+struct Files(tempfile::TempDir);
 
-impl TempDir {
+impl Files {
     /// Creates a temporary directory with the key files `old`, `new` and `other`.
-    fn new(name: &str) -> TempDir {
-        let name = format!("evenkeel-key-{name}-{}", std::process::id());
-        let temp = TempDir(std::env::temp_dir().join(name));
-        fs::remove_dir_all(&temp.0).ok();
-        fs::create_dir_all(&temp.0).unwrap();
+    fn new() -> Files {
+        let temp = Files(tempfile::tempdir().unwrap());
         for name in ["old", "new", "other"] {
             run(&KeyCommand::New { file: temp.file(name) }).unwrap();
         }
@@ -21,7 +18,7 @@ impl TempDir {
     }
 
     fn file(&self, name: &str) -> PathBuf {
-        self.0.join(name)
+        self.0.path().join(name)
     }
 
     /// Creates a data directory with one record.
@@ -63,24 +60,18 @@ impl TempDir {
     }
 }
 
-impl Drop for TempDir {
-    fn drop(&mut self) {
-        fs::remove_dir_all(&self.0).ok();
-    }
-}
-
 #[derive(Default)]
 struct LastPayload(Vec<u8>);
 
 impl Replay for LastPayload {
     fn record(&mut self, record: &Record<'_>, _: evenkeel_engine::Location) {
-        self.0 = record.payload.to_vec();
+        self.0.path() = record.payload.to_vec();
     }
 }
 
 #[test]
 fn after_rotation_only_the_new_key_opens_the_directory() {
-    let temp = TempDir::new("rotated");
+    let temp = Files::new();
     let dir = temp.create(temp.encrypted("old"));
     let bytes = fs::read(dir.join("segment-00000001.log")).unwrap();
     assert!(!bytes.windows(6).any(|bytes| bytes == b"secret"), "found plaintext on disk");
@@ -98,7 +89,7 @@ fn after_rotation_only_the_new_key_opens_the_directory() {
 
 #[test]
 fn invalid_rotations_are_refused() {
-    let temp = TempDir::new("refused");
+    let temp = Files::new();
     let none = temp.rotate("old", "new").unwrap_err();
     assert!(none.contains("DIR/node-N/data"), "{none}");
     assert!(!temp.file("data").exists(), "the data directory was created");

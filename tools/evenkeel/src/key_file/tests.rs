@@ -4,27 +4,18 @@ use std::path::PathBuf;
 
 use super::*;
 
-struct TempDir(PathBuf);
+struct Files(tempfile::TempDir);
 
-impl TempDir {
-    fn new(name: &str) -> TempDir {
-        let path = std::env::temp_dir().join(format!("evenkeel-key-{name}-{}", std::process::id()));
-        fs::remove_dir_all(&path).ok();
-        fs::create_dir_all(&path).unwrap();
-        TempDir(path)
+impl Files {
+    fn new() -> Files {
+        Files(tempfile::tempdir().unwrap())
     }
 
     fn write(&self, name: &str, text: &[u8], mode: u32) -> PathBuf {
-        let path = self.0.join(name);
+        let path = self.0.path().join(name);
         fs::write(&path, text).unwrap();
         fs::set_permissions(&path, fs::Permissions::from_mode(mode)).unwrap();
         path
-    }
-}
-
-impl Drop for TempDir {
-    fn drop(&mut self) {
-        fs::remove_dir_all(&self.0).ok();
     }
 }
 
@@ -63,7 +54,7 @@ fn an_invalid_key_is_refused_with_a_reason() {
 
 #[test]
 fn a_key_that_others_can_read_is_not_used() {
-    let temp = TempDir::new("mode");
+    let temp = Files::new();
     for mode in 0..0o1000 {
         let file = temp.write("key", HEX.as_bytes(), mode | 0o400);
         let read = read(&file);
@@ -78,8 +69,8 @@ fn a_key_that_others_can_read_is_not_used() {
 
 #[test]
 fn a_new_key_file_is_private_and_never_overwritten() {
-    let temp = TempDir::new("made");
-    let path = temp.0.join("root.key");
+    let temp = Files::new();
+    let path = temp.0.path().join("root.key");
     let missing = read(&path).unwrap_err().to_string();
     assert!(missing.contains("evenkeel key new"), "{missing}");
     let created = create(&path, &std::array::from_fn(|index| index as u8)).unwrap();
@@ -89,7 +80,7 @@ fn a_new_key_file_is_private_and_never_overwritten() {
     let again = create(&path, &[7; KEY_SIZE]).unwrap_err().to_string();
     assert!(again.contains("Choose another name"), "{again}");
     assert_eq!(read(&path).unwrap(), created);
-    assert!(read(&temp.0).unwrap_err().to_string().contains("is not a regular file"));
+    assert!(read(&temp.0.path()).unwrap_err().to_string().contains("is not a regular file"));
 }
 
 #[test]

@@ -6,20 +6,18 @@ use super::*;
 use crate::process_memory::ThisProcess;
 
 /// Returns the limit on a machine with 8 GiB that has these other files.
-fn limit_with(name: &str, files: &[(&str, &str)]) -> Limit {
-    with_files(name, files, |root| limit(root).unwrap())
+fn limit_with(files: &[(&str, &str)]) -> Limit {
+    with_files(files, |root| limit(root).unwrap())
 }
 
-fn with_files<T>(name: &str, files: &[(&str, &str)], read: impl FnOnce(&Path) -> T) -> T {
-    let root = std::env::temp_dir().join(format!("evenkeel-memory-{name}-{}", std::process::id()));
+fn with_files<T>(files: &[(&str, &str)], read: impl FnOnce(&Path) -> T) -> T {
+    let root = tempfile::tempdir().unwrap();
     for (path, text) in files.iter().chain(&[("proc/meminfo", "MemTotal:    8388608 kB\n")]) {
-        let path = root.join(path);
+        let path = root.path().join(path);
         fs::create_dir_all(path.parent().unwrap()).unwrap();
         fs::write(path, text).unwrap();
     }
-    let result = read(&root);
-    fs::remove_dir_all(&root).unwrap();
-    result
+    read(root.path())
 }
 
 #[test]
@@ -29,16 +27,13 @@ fn the_lowest_limit_of_the_machine_and_all_enclosing_cgroups_applies() {
         ("sys/fs/cgroup/system.slice/evenkeel.service/memory.max", "max\n"),
         ("sys/fs/cgroup/system.slice/memory.max", "1073741824\n"),
     ];
-    assert_eq!(limit_with("v2", &v2), Limit { bytes: 1 << 30, owner: "the cgroup's memory limit" });
-    assert_eq!(
-        limit_with("max", &v2[..2]),
-        Limit { bytes: 8 << 30, owner: "the machine's memory" }
-    );
+    assert_eq!(limit_with(&v2), Limit { bytes: 1 << 30, owner: "the cgroup's memory limit" });
+    assert_eq!(limit_with(&v2[..2]), Limit { bytes: 8 << 30, owner: "the machine's memory" });
     let container = [
         ("proc/self/cgroup", "5:cpu,cpuacct:/docker/1\n4:memory:/docker/1\n0::/\n"),
         ("sys/fs/cgroup/memory/memory.limit_in_bytes", "536870912\n"),
     ];
-    assert_eq!(limit_with("v1", &container).bytes, 512 << 20);
+    assert_eq!(limit_with(&container).bytes, 512 << 20);
 }
 
 #[test]
@@ -48,14 +43,14 @@ fn a_throttling_limit_and_that_of_a_hidden_parent_apply() {
         ("sys/fs/cgroup/memory.max", "max\n"),
         ("sys/fs/cgroup/memory.high", "1073741824\n"),
     ];
-    assert_eq!(limit_with("high", &throttled).bytes, 1 << 30);
+    assert_eq!(limit_with(&throttled).bytes, 1 << 30);
 
     let hidden = [
         ("proc/self/cgroup", "4:memory:/task/node\n"),
         ("sys/fs/cgroup/memory/memory.limit_in_bytes", "9223372036854771712\n"),
         ("sys/fs/cgroup/memory/memory.stat", "rss 5\nhierarchical_memory_limit 536870912\n"),
     ];
-    assert_eq!(limit_with("hidden", &hidden).bytes, 512 << 20);
+    assert_eq!(limit_with(&hidden).bytes, 512 << 20);
 }
 
 #[test]
@@ -69,8 +64,8 @@ fn the_process_is_charged_for_anonymous_pages_and_under_a_limit_for_sockets() {
     let charged = |root: &Path| ThisProcess::open(root, 0).unwrap().charged_bytes(0);
     let anonymous_bytes = 500 * rustix::param::page_size() as u64;
 
-    assert_eq!(with_files("sockets", &files, charged), anonymous_bytes + 12_288);
-    assert_eq!(with_files("unlimited", &files[..3], charged), anonymous_bytes);
+    assert_eq!(with_files(&files, charged), anonymous_bytes + 12_288);
+    assert_eq!(with_files(&files[..3], charged), anonymous_bytes);
 }
 
 #[test]

@@ -71,9 +71,8 @@ mod tests {
 
     #[test]
     fn only_idle_and_unlocked_partial_files_are_deleted() {
-        let directory =
-            std::env::temp_dir().join(format!("evenkeel-partial-{}", std::process::id()));
-        fs::create_dir_all(&directory).unwrap();
+        let temp = tempfile::tempdir().unwrap();
+        let directory = temp.path();
         let paths = [("daily", 0), ("daily", 1), ("other", 2), ("daily", 3)]
             .map(|(stem, suffix)| directory.join(format!("{stem}.part-{suffix:016x}")));
         let files = paths.each_ref().map(|path| fs::File::create(path).unwrap());
@@ -81,22 +80,19 @@ mod tests {
         files[1].lock().unwrap();
         delete_partial(&directory.join("daily"));
         let exists = paths.map(|path| path.exists());
-        fs::remove_dir_all(&directory).unwrap();
         assert_eq!(exists, [false, true, true, true]);
     }
 
     #[test]
     fn only_the_oldest_timestamped_backups_are_deleted() {
-        let directory =
-            std::env::temp_dir().join(format!("evenkeel-retention-{}", std::process::id()));
-        fs::create_dir_all(&directory).unwrap();
+        let temp = tempfile::tempdir().unwrap();
+        let directory = temp.path();
         let mut names =
             [1, 2, 3, 4].map(|day| format!("evenkeel-{}.backup", stamp(day * 86_400_000))).to_vec();
         names.push("evenkeel-before-upgrade.backup".to_owned());
         names.iter().for_each(|name| fs::write(directory.join(name), "").unwrap());
-        delete_old(&directory, Path::new(&names[0]), 2).unwrap();
+        delete_old(directory, Path::new(&names[0]), 2).unwrap();
         let exists: Vec<bool> = names.iter().map(|name| directory.join(name).exists()).collect();
-        fs::remove_dir_all(&directory).unwrap();
         assert_eq!(exists, [true, false, false, true, true]);
     }
 }

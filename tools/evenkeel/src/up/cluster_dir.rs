@@ -305,14 +305,13 @@ mod tests {
     /// If two processes find the directory empty at the same time, the first to claim it keeps it.
     #[test]
     fn a_second_claim_fails_and_keeps_the_first_manifest() {
-        let dir = std::env::temp_dir().join(format!("evenkeel-up-twice-{}", std::process::id()));
-        fs::remove_dir_all(&dir).ok();
+        let temp = tempfile::tempdir().unwrap();
+        let dir = temp.path().join("cluster");
         let [mut first, mut second] =
             [1, 2].map(|cluster| ClusterDir::examine(&dir, 3, 7001, cluster).unwrap());
         first.claim().unwrap();
         assert_eq!(second.claim().unwrap_err().exit, Exit::Unavailable);
         drop(first);
         assert_eq!(ClusterDir::examine(&dir, 3, 7001, 3).unwrap().cluster(), 1);
-        fs::remove_dir_all(&dir).unwrap();
     }
 }

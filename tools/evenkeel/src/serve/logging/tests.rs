@@ -84,14 +84,11 @@ fn the_last_lines_before_a_fatal_error_or_a_panic_are_written() {
     }
     let name = std::thread::current().name().unwrap().to_owned();
     for ending in ["fatal", "panic"] {
-        let dir =
-            std::env::temp_dir().join(format!("evenkeel-log-{}-{ending}", std::process::id()));
-        std::fs::create_dir_all(&dir).unwrap();
+        let dir = tempfile::tempdir().unwrap();
         let mut child = Command::new(std::env::current_exe().unwrap());
         child.args(["--exact", &name]).env(ENDING_VARIABLE, ending).current_dir(&dir);
         let output = child.output().unwrap();
-        let file = std::fs::read_to_string(dir.join("log")).unwrap();
-        std::fs::remove_dir_all(&dir).unwrap();
+        let file = std::fs::read_to_string(dir.path().join("log")).unwrap();
         assert_eq!(output.status.code(), Some(70));
         assert_eq!(file.lines().count(), LINE_COUNT + 1);
         let last = file.lines().last().unwrap();

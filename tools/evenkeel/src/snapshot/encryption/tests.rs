@@ -66,7 +66,8 @@ fn a_discarded_chunk_shares_no_nonce_and_cannot_be_put_back() {
 
 #[test]
 fn an_encrypted_file_continues_from_its_last_commit_after_a_retry() {
-    let path = std::env::temp_dir().join(format!("evenkeel-retry-{}", std::process::id()));
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("backup");
     let mut target = Target::create(&path, true, Some(&root())).unwrap();
     let [kept, discarded, last] = [1, 2, 3].map(|byte| vec![byte; CHUNK_SIZE * 3 / 2]);
     target.write(&kept).unwrap();
@@ -78,7 +79,6 @@ fn an_encrypted_file_continues_from_its_last_commit_after_a_retry() {
     target.write(&last).unwrap();
     let size = target.finish().unwrap();
     let file = std::fs::read(&path).unwrap();
-    std::fs::remove_file(&path).unwrap();
     assert_eq!(size, file.len() as u64);
     assert!(decrypt(&file).unwrap() == [kept, last].concat());
 }
