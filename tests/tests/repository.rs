@@ -75,6 +75,17 @@ fn each_dependency_has_one_feature_set() {
 }
 
 #[test]
+fn the_embedded_database_brings_neither_tls_nor_lua() {
+    let has = |package: &str, name: &str| {
+        let lines = packages(&["--package", package, "--edges=normal"]);
+        lines.iter().any(|line| line.starts_with(name))
+    };
+    for name in ["rustls ", "mlua "] {
+        assert!(has("evenkeel-node", name) && !has("evenkeel-db", name), "{name}");
+    }
+}
+
+#[test]
 fn the_simulator_reuses_the_dependencies_and_no_other_build_has_madsim() {
     let mut cargo = Command::new(env!("CARGO"));
     cargo.env("RUSTFLAGS", "--cfg madsim").env_remove("CARGO_ENCODED_RUSTFLAGS");

@@ -1,16 +1,13 @@
 //! Converts between Lua values and RESP, by the rules of Redis.
 
 use bytes::Bytes;
-use evenkeel_wire::limits::REPLY_DEPTH_MAX;
 use evenkeel_wire::reply::{Reply, double_text};
 use mlua::{IntoLua, Lua, LuaString, Result, Table, Value};
 
+use crate::DEPTH_MAX;
 use crate::Stop;
 use crate::library::number_of;
 use crate::meter::{charge, check_size, stop};
-
-/// The reply is nested further on its way between nodes.
-pub(crate) const DEPTH_MAX: usize = REPLY_DEPTH_MAX - 3;
 
 /// Status and error replies are cut to this many bytes.
 const LINE_SIZE_MAX: usize = 8 * 1024;

@@ -6,17 +6,30 @@
 //! **Invariant.** A script leaves nothing behind that a later script can see, and it cannot catch a
 //! [`Stop`].
 
+#![cfg_attr(
+    not(feature = "interpreter"),
+    expect(dead_code, reason = "only the interpreter spends a budget")
+)]
+
 use bytes::Bytes;
 use evenkeel_wire::reply::Reply;
 
+#[cfg(feature = "interpreter")]
 pub use self::interpreter::{check_syntax, run};
 pub use self::meter::{Budget, pause};
+#[cfg(not(feature = "interpreter"))]
+pub use self::no_interpreter::{check_syntax, run};
 pub use self::source::Source;
 
+#[cfg(feature = "interpreter")]
 mod convert;
+#[cfg(feature = "interpreter")]
 mod interpreter;
+#[cfg(feature = "interpreter")]
 mod library;
 mod meter;
+#[cfg(not(feature = "interpreter"))]
+mod no_interpreter;
 mod source;
 
 /// Maximum memory of one script, in bytes.
@@ -24,6 +37,9 @@ const MEMORY_MAX: usize = 128 * 1024 * 1024;
 
 /// Maximum size of a reply, of a command, and of a string that a library builds, in bytes.
 const OUTPUT_SIZE_MAX: usize = evenkeel_wire::limits::BULK_SIZE_MAX;
+
+/// The reply is nested further on its way between nodes.
+const DEPTH_MAX: usize = evenkeel_wire::limits::REPLY_DEPTH_MAX - 3;
 
 /// Executes the commands of a script.
 pub trait Host {
@@ -54,7 +70,7 @@ pub enum Stop {
     #[error("the script exceeded its limit of {OUTPUT_SIZE_MAX} bytes for one result")]
     Size,
     /// The reply is nested too deeply.
-    #[error("the script's reply exceeded its limit of {} nested tables", convert::DEPTH_MAX)]
+    #[error("the script's reply exceeded its limit of {} nested tables", DEPTH_MAX)]
     Depth,
     /// `Host::call` returned `None`.
     #[error("the script was stopped")]

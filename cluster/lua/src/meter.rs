@@ -9,7 +9,7 @@ use std::time::Duration;
 use evenkeel_runtime::clock::monotonic_us;
 use rustix::time::{ClockId, clock_gettime};
 
-use crate::{OUTPUT_SIZE_MAX, Stop};
+use crate::Stop;
 
 pub(crate) const STEP_COUNT_MAX: u64 = 200_000_000;
 const TIME_MAX_US: u64 = 100_000;
@@ -115,12 +115,14 @@ impl Drop for Budget {
 }
 
 /// Counts steps of the running script. After one failure, every call fails.
+#[cfg(feature = "interpreter")]
 pub(crate) fn charge(step_count: u64) -> mlua::Result<()> {
     let result = METER.with(|it| if it.is_enforcing.get() { it.add(step_count) } else { Ok(()) });
     result.map_err(mlua::Error::runtime)
 }
 
 /// Like `charge`, for a step that may have been slow.
+#[cfg(feature = "interpreter")]
 pub(crate) fn check_time() -> mlua::Result<()> {
     if METER.with(|meter| meter.is_enforcing.get() && meter.is_out_of_time()) {
         return Err(stop(Stop::Work));
@@ -129,11 +131,13 @@ pub(crate) fn check_time() -> mlua::Result<()> {
 }
 
 /// Stops the running script if a buffer outside the interpreter's memory would be too large.
+#[cfg(feature = "interpreter")]
 pub(crate) fn check_size(size: usize) -> mlua::Result<()> {
-    if OUTPUT_SIZE_MAX < size { Err(stop(Stop::Size)) } else { Ok(()) }
+    if crate::OUTPUT_SIZE_MAX < size { Err(stop(Stop::Size)) } else { Ok(()) }
 }
 
 /// Stops the running script, and returns the error to raise in it.
+#[cfg(feature = "interpreter")]
 pub(crate) fn stop(reason: Stop) -> mlua::Error {
     METER.with(|meter| meter.stop.update(|earlier| earlier.or(Some(reason))));
     mlua::Error::runtime(reason)

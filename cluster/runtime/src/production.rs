@@ -9,11 +9,14 @@ pub mod clock;
 #[doc(hidden)]
 pub mod io_threads;
 pub mod net;
+#[cfg(not(feature = "tls"))]
+mod no_tls;
 pub mod process;
 mod random;
 #[doc(hidden)]
 pub mod siblings;
 mod task;
 mod time;
+#[cfg(feature = "tls")]
 pub(crate) mod tls;
 pub mod watchdog;

@@ -1,7 +1,7 @@
 //! TLS 1.2 and 1.3, only with AEAD cipher suites and forward secrecy.
 //!
-//! A handshake turns a [`TcpStream`] into another `TcpStream`, which encrypts. Simulated nodes use
-//! plain text: the simulated backend has [`Acceptor`], [`Connector`] and [`NodeTls`], but no values
+//! A handshake turns a [`TcpStream`] into another `TcpStream`, which encrypts. The simulator, and
+//! a build without the feature `tls`, have [`Acceptor`], [`Connector`] and [`NodeTls`], but no values
 //! of them.
 //!
 //! **Invariant.** No error and no `Debug` output contains a private key or a part of its file.
@@ -10,8 +10,14 @@ use std::fmt::{self, Write};
 
 use bytes::BytesMut;
 
-pub use crate::backend::tls::*;
+#[cfg(any(madsim, not(feature = "tls")))]
+pub use self::absent::*;
 use crate::net::TcpStream;
+#[cfg(all(not(madsim), feature = "tls"))]
+pub use crate::production::tls::*;
+
+#[cfg(any(madsim, not(feature = "tls")))]
+mod absent;
 
 /// A certificate is a node's if it has a subject alternative name of the type URI that consists of
 /// this prefix and the percent-encoded node name.

@@ -20,7 +20,7 @@ const CRATES: &[(&str, &[&str])] = &[
     ("cluster/gateway", &["derive", "grpc", "node", "runtime", "wire"]),
     ("proto/client", &["runtime", "wire"]),
     ("sim", &["client", "core", "engine", "gateway", "grpc", "model", "node", "runtime", "wire"]),
-    ("tests", &["client", "db", "model"]),
+    ("tests", &["client", "db", "model", "node"]),
     ("tests/model", &["wire"]),
     ("benches", &["client", "core", "db", "engine", "grpc", "runtime", "wire"]),
     ("fuzz", &["core", "engine", "gateway", "node", "rdb", "runtime", "wire"]),

@@ -15,7 +15,10 @@ use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::sync::mpsc;
 
 use super::io_threads::{PipeReader, PipeWriter};
+#[cfg(not(feature = "tls"))]
+use super::no_tls::{TlsReader, TlsStream, TlsWriter};
 use super::siblings::{self, Incoming, QueueStream, QueueWriter, lock};
+#[cfg(feature = "tls")]
 use super::tls::stream::{TlsReader, TlsStream, TlsWriter};
 use crate::KEEPALIVE;
 
@@ -204,6 +207,7 @@ impl TcpStream {
         TcpStream { stream: Transport::Plain(stream), peer }
     }
 
+    #[cfg(feature = "tls")]
     pub(super) fn from_tls(stream: TlsStream, peer: SocketAddr) -> TcpStream {
         TcpStream { stream: Transport::Tls(Box::new(stream)), peer }
     }
@@ -225,6 +229,7 @@ impl TcpStream {
         }
     }
 
+    #[cfg(feature = "tls")]
     pub(super) fn tls(&self) -> Option<&TlsStream> {
         match &self.stream {
             Transport::Plain(_) | Transport::Piped(_) | Transport::Queued(_) => None,

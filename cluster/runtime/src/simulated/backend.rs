@@ -13,5 +13,4 @@ pub mod process;
 mod random;
 mod task;
 mod time;
-pub(crate) mod tls;
 pub mod watchdog;

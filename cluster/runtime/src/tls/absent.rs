@@ -1,5 +1,5 @@
-//! The TLS types that code in the simulator names. They have no values, because simulated nodes use
-//! plain text. `production::tls` documents each item.
+//! The TLS types in the simulator, and without the feature `tls`. They have no values, because all
+//! connections use plain text. `production::tls` documents each item.
 
 use std::io;
 
@@ -22,12 +22,12 @@ impl Acceptor {
 pub enum Connector {}
 
 impl Connector {
-    /// Always fails in simulation.
+    /// Always fails.
     pub fn from_pem(
         _roots: Option<&[u8]>,
         _identity: Option<(&[u8], &[u8])>,
     ) -> Result<Connector, TlsError> {
-        Err(TlsError::Roots("the simulator has no TLS".to_owned()))
+        Err(TlsError::Roots("this build has no TLS".to_owned()))
     }
 
     /// Cannot be called.
