@@ -27,6 +27,7 @@ mod buffer;
 mod directory;
 mod mailbox;
 pub mod memory;
+mod open_files;
 pub mod pool;
 #[cfg(target_os = "linux")]
 pub mod uring;
@@ -187,7 +188,22 @@ pub fn open_disk(path: &Path) -> Result<Box<dyn Disk>, EngineError> {
 /// # Errors
 /// The same as `open_disk`, and `Folder` if the backend is unavailable.
 pub fn open_disk_with(path: &Path, backend: Backend) -> Result<Box<dyn Disk>, EngineError> {
+    start_backend(Directory::open(path)?, path, backend)
+}
+
+/// Like `open_disk`, but closes idle files to keep at most `file_count_max` of them open.
+#[doc(hidden)]
+pub fn open_disk_limited(path: &Path, file_count_max: usize) -> Result<Box<dyn Disk>, EngineError> {
     let directory = Directory::open(path)?;
+    directory.limit_open_files(file_count_max);
+    start_backend(directory, path, Backend::Auto)
+}
+
+fn start_backend(
+    directory: Directory,
+    path: &Path,
+    backend: Backend,
+) -> Result<Box<dyn Disk>, EngineError> {
     let directory_error = |source| EngineError::Folder { path: path.to_owned(), source };
     #[cfg(target_os = "linux")]
     if backend != Backend::ThreadPool {

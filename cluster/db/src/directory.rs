@@ -9,7 +9,7 @@ use std::io;
 use std::path::Path;
 use std::rc::Rc;
 
-use evenkeel_engine::disk::{DirectoryState, Disk, directory_state, open_disk};
+use evenkeel_engine::disk::{DirectoryState, Disk, directory_state, open_disk_limited};
 use evenkeel_engine::{AreaName, EngineError};
 use evenkeel_node::config::{NodeConfig, StartOptions};
 use evenkeel_node::error::NodeError;
@@ -19,12 +19,16 @@ use crate::{Error, ErrorKind, Result};
 
 const CREATING: &str = "CREATING";
 
-pub(crate) async fn start_node(dir: &Path, config: NodeConfig) -> Result<Rc<Node>> {
+pub(crate) async fn start_node(
+    dir: &Path,
+    config: NodeConfig,
+    file_count_max: usize,
+) -> Result<Rc<Node>> {
     let marker = dir.join(CREATING);
     let io_error = |source| io_error(dir, source);
-    let mut started = start_on(lock(dir)?, config.clone()).await;
+    let mut started = start_on(lock(dir, file_count_max)?, config.clone()).await;
     if matches!(started, Err(NodeError::Abandoned)) {
-        let mut disk = lock(dir)?;
+        let mut disk = lock(dir, file_count_max)?;
         // With the lock held, because another process may have created the database meanwhile.
         if marker.exists() {
             // In the reverse order of creation, so that another interruption leaves an unfinished log again.
@@ -33,7 +37,7 @@ pub(crate) async fn start_node(dir: &Path, config: NodeConfig) -> Result<Rc<Node
                 removed.and_then(|()| flush_entries(dir)).map_err(io_error)?;
             }
             drop(disk);
-            started = start_on(lock(dir)?, config).await;
+            started = start_on(lock(dir, file_count_max)?, config).await;
         }
     }
     let node = started.map_err(|error| Error::of_start(&error))?;
@@ -44,8 +48,8 @@ pub(crate) async fn start_node(dir: &Path, config: NodeConfig) -> Result<Rc<Node
 }
 
 /// Locks the directory, and marks it if it is empty.
-fn lock(dir: &Path) -> Result<Box<dyn Disk>> {
-    let disk = open_disk(dir).map_err(|error| Error::of_engine(&error))?;
+fn lock(dir: &Path, file_count_max: usize) -> Result<Box<dyn Disk>> {
+    let disk = open_disk_limited(dir, file_count_max).map_err(|error| Error::of_engine(&error))?;
     match directory_state(dir, &[CREATING]).map_err(|error| Error::of_engine(&error))? {
         DirectoryState::Evenkeel => (),
         DirectoryState::Empty => {

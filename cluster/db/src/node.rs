@@ -34,6 +34,12 @@ pub(crate) enum Work {
     Transaction(Vec<Statement>),
 }
 
+struct Settings {
+    dir: PathBuf,
+    config: NodeConfig,
+    file_count_max: usize,
+}
+
 struct Request {
     work: Work,
     /// The bytes of its keys and values.
@@ -51,13 +57,14 @@ pub(crate) struct Handle {
 impl Handle {
     pub(crate) async fn start(dir: &Path, options: &Options) -> Result<Handle> {
         let config = options.node_config()?;
-        let dir = dir.to_owned();
+        let settings =
+            Settings { dir: dir.to_owned(), config, file_count_max: options.file_count_max };
         let (requests, received) = mpsc::unbounded();
         let (on_start, started) = oneshot::channel();
         let (on_end, ended) = oneshot::channel();
         let thread =
             std::thread::Builder::new().name("evenkeel-db".to_owned()).stack_size(STACK_SIZE);
-        thread.spawn(move || run(dir, config, received, on_start, on_end)).map_err(|error| {
+        thread.spawn(move || run(settings, received, on_start, on_end)).map_err(|error| {
             Error::new(ErrorKind::Io, format!("cannot start a thread: {error}"))
         })?;
         let ended = ended.shared();
@@ -107,8 +114,7 @@ async fn wait<T>(
 
 /// The body of the thread.
 fn run(
-    dir: PathBuf,
-    config: NodeConfig,
+    settings: Settings,
     requests: mpsc::UnboundedReceiver<Request>,
     on_start: oneshot::Sender<()>,
     on_end: oneshot::Sender<Error>,
@@ -120,10 +126,10 @@ fn run(
     };
     let fail = end.clone();
     runtime::process::contain_failures(move |reason| fail(Error::new(ErrorKind::Failed, reason)));
-    let result = runtime::block_on(async {
+    let result = runtime::try_block_on(async {
         // As a task, so that its panic is contained too.
         let task = runtime::spawn(async move {
-            let node = Box::pin(start(&dir, config)).await?;
+            let node = Box::pin(start(settings)).await?;
             if on_start.send(()).is_ok() {
                 serve(&node, requests).await;
             }
@@ -137,14 +143,17 @@ fn run(
         task.await.expect("nothing aborts the task")
     });
     match result {
-        Ok(()) => drop(on_end.take()),
-        Err(error) => end(error),
+        Ok(Ok(())) => drop(on_end.take()),
+        Ok(Err(error)) => end(error),
+        Err(error) => {
+            end(Error::new(ErrorKind::Io, format!("cannot start an event loop: {error}")))
+        }
     }
 }
 
 /// Returns once every shard serves.
-async fn start(dir: &Path, config: NodeConfig) -> Result<Rc<Node>> {
-    let node = directory::start_node(dir, config).await?;
+async fn start(Settings { dir, config, file_count_max }: Settings) -> Result<Rc<Node>> {
+    let node = directory::start_node(&dir, config, file_count_max).await?;
     loop {
         if let count @ 1.. = node.status().shards_in_repair {
             let message = format!(

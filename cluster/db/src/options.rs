@@ -20,6 +20,8 @@ const CLIENT_PORT: u16 = 7001;
 const MEMORY_BYTES_DEFAULT: u64 = 256 << 20;
 const MEMORY_BYTES_MIN: u64 = 4 << 20;
 const DISK_BYTES_MIN: u64 = 128 << 20;
+/// An eighth of the usual limit of a process.
+const FILE_COUNT_DEFAULT: usize = 128;
 /// No other node could take over, so a request waits for a slow disk.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const SCRUB_INTERVAL: Duration = Duration::from_secs(24 * 3600);
@@ -35,11 +37,17 @@ pub struct Options {
     memory_bytes: u64,
     disk_bytes: Option<u64>,
     is_ordered: bool,
+    pub(crate) file_count_max: usize,
 }
 
 impl Default for Options {
     fn default() -> Options {
-        Options { memory_bytes: MEMORY_BYTES_DEFAULT, disk_bytes: None, is_ordered: true }
+        Options {
+            memory_bytes: MEMORY_BYTES_DEFAULT,
+            disk_bytes: None,
+            is_ordered: true,
+            file_count_max: FILE_COUNT_DEFAULT,
+        }
     }
 }
 
@@ -63,6 +71,12 @@ impl Options {
     /// fit into memory. Without it, a key needs about 10 bytes of memory.
     pub fn ordered(self, is_ordered: bool) -> Options {
         Options { is_ordered, ..self }
+    }
+
+    /// Sets how many files of the log stay open, 128 by default. A read from another file opens it first. Files
+    /// with an operation in progress are never closed, and may exceed this.
+    pub fn open_files_max(self, count: usize) -> Options {
+        Options { file_count_max: count, ..self }
     }
 
     pub(crate) fn is_ordered(&self) -> bool {

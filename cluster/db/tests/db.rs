@@ -241,6 +241,26 @@ fn a_full_disk_refuses_writes_until_keys_are_deleted() {
 }
 
 #[test]
+fn a_log_with_many_files_keeps_few_of_them_open() {
+    let (dir, _parent) = new_path();
+    let options = Options::new().memory_max(4 << 20).open_files_max(3);
+    let value = |number: u64| noise(512 << 10, number);
+    let db = Db::open_with(&dir, options.clone()).unwrap();
+    (0..64).for_each(|number| db.put(number.to_string(), value(number)).unwrap());
+    drop(db);
+
+    let db = Db::open_with(&dir, options).unwrap();
+    for number in (0..64).map(|index| index * 9 % 64) {
+        assert!(db.get(number.to_string()) == Ok(Some(value(number))));
+    }
+    let descriptors = std::fs::read_dir("/proc/self/fd").unwrap().flatten();
+    let paths = descriptors.filter_map(|descriptor| descriptor.path().read_link().ok());
+    let real_dir = dir.canonicalize().unwrap();
+    let open_count = paths.filter(|path| path.parent() == Some(&real_dir)).count();
+    assert!((1..=6).contains(&open_count), "{open_count} files are open, and the values take 8");
+}
+
+#[test]
 fn a_killed_process_leaves_each_batch_whole() {
     const KEY_COUNT: usize = 20;
     if let Some(dir) = std::env::var_os(CHILD_DIR) {

@@ -25,7 +25,7 @@ pub use crate::digest::digest;
 pub use crate::production::block_on;
 #[cfg(not(madsim))]
 #[doc(hidden)]
-pub use crate::production::siblings;
+pub use crate::production::{siblings, try_block_on};
 
 /// The idle time after which TCP keepalive probes start on an accepted connection.
 pub const KEEPALIVE: std::time::Duration = std::time::Duration::from_secs(60);

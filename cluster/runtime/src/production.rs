@@ -2,7 +2,7 @@
 //! randomness.
 
 pub use self::random::random_u64;
-pub use self::task::{Task, block_on, spawn, yield_now};
+pub use self::task::{Task, block_on, spawn, try_block_on, yield_now};
 pub use self::time::sleep;
 
 pub mod clock;

@@ -17,10 +17,12 @@ use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::Duration;
 
+use super::open_files::OpenFiles;
 use super::{Area, BLOCK_SIZE, Buffer};
 use crate::error::{AreaName, EngineError};
 
@@ -105,7 +107,9 @@ pub(super) struct Directory {
     path: PathBuf,
     /// Holds the lock. Flushed after each change to the directory's entries.
     handle: File,
-    files: Mutex<BTreeMap<Area, Arc<File>>>,
+    files: Mutex<OpenFiles>,
+    /// The file system has accepted direct I/O, so no further file needs a trial read.
+    has_direct_io: AtomicBool,
     /// The file system's free space at the last change to the directory's entries.
     available_bytes: Mutex<Option<u64>>,
 }
@@ -129,7 +133,13 @@ impl Directory {
             file.unlock().map_err(directory_error)?;
         }
         let path = path.to_owned();
-        Ok(Directory { path, handle, files: Mutex::default(), available_bytes: Mutex::default() })
+        Ok(Directory {
+            path,
+            handle,
+            files: Mutex::default(),
+            has_direct_io: AtomicBool::default(),
+            available_bytes: Mutex::default(),
+        })
     }
 
     /// Removes incomplete files left by an earlier process and lists the remaining areas.
@@ -152,22 +162,44 @@ impl Directory {
         Ok(areas.into_iter().map(|(area, (_, size))| (area, size)).collect())
     }
 
-    /// Returns the file of an area, opening it on first use.
+    /// Makes the directory close idle files, so that about this many stay open.
+    pub(super) fn limit_open_files(&self, count_max: usize) {
+        self.files().set_count_max(count_max);
+    }
+
+    /// Returns the file of an area, opening it if necessary.
     pub(super) fn file(&self, area: Area) -> io::Result<Arc<File>> {
-        if let Some(file) = self.files().get(&area) {
-            return Ok(file.clone());
+        if let Some(file) = self.files().get(area) {
+            return Ok(file);
         }
+
+        self.files().make_room();
         let path = self.path.join(AreaName(area).to_string());
         let mut options = OpenOptions::new();
         options.read(true).write(true);
         let file = match area {
             Area::Notes(_) => options.open(&path)?,
-            Area::Super | Area::Segment(_) => open_file(&path, &mut options)?,
+            _ if self.has_direct_io.load(Ordering::Relaxed) => {
+                options.custom_flags(DIRECT).open(&path)?
+            }
+            Area::Super | Area::Segment(_) => {
+                let (file, is_direct) = open_file(&path, &mut options)?;
+                self.has_direct_io.store(is_direct, Ordering::Relaxed);
+                file
+            }
         };
+
         file.try_lock_shared()?; // Shared, because two threads may open the file at once.
-        let file = Arc::new(file);
-        self.files().insert(area, file.clone());
-        Ok(file)
+        Ok(self.files().insert(area, file))
+    }
+
+    /// Like `file`, for a write. The file stays open until `file_to_flush` has returned it.
+    pub(super) fn file_to_write(&self, area: Area) -> io::Result<Arc<File>> {
+        self.file(area).inspect(|_| self.files().set_unflushed(area, true))
+    }
+
+    pub(super) fn file_to_flush(&self, area: Area) -> io::Result<Arc<File>> {
+        self.file(area).inspect(|_| self.files().set_unflushed(area, false))
     }
 
     /// Creates an area. Blocks until its `size` zero bytes are allocated and durable.
@@ -194,17 +226,13 @@ impl Directory {
             return Err(io::Error::new(io::ErrorKind::AlreadyExists, "the file already exists"));
         }
         fs::rename(from_path, to_path)?;
-        let mut files = self.files();
-        if let Some(file) = files.remove(&area) {
-            files.insert(to, file);
-        }
-        drop(files);
+        self.files().rename(area, to);
         self.flush_entries()
     }
 
     pub(super) fn remove(&self, area: Area) -> io::Result<()> {
         fs::remove_file(self.path.join(AreaName(area).to_string()))?;
-        self.files().remove(&area);
+        self.files().remove(area);
         self.flush_entries()
     }
 
@@ -219,7 +247,7 @@ impl Directory {
         self.handle.sync_all()
     }
 
-    fn files(&self) -> MutexGuard<'_, BTreeMap<Area, Arc<File>>> {
+    fn files(&self) -> MutexGuard<'_, OpenFiles> {
         self.files.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -257,7 +285,7 @@ fn create_directory(path: &Path) -> io::Result<()> {
 
 /// The file system marks reserved blocks as blank, so zeros are written only where it cannot reserve any.
 fn allocate(path: &Path, size: u64) -> io::Result<()> {
-    let file =
+    let (file, _) =
         open_file(path, OpenOptions::new().read(true).write(true).create(true).truncate(true))?;
     disable_copy_on_write(&file);
     if !reserve_space(&file, size)? {
@@ -319,12 +347,14 @@ fn read_available_bytes(_: &File) -> Option<u64> {
 }
 
 /// Opens a file with direct I/O if the file system supports it, because the engine has its own
-/// cache.
-fn open_file(path: &Path, options: &mut OpenOptions) -> io::Result<File> {
+/// cache. Also returns whether it does.
+fn open_file(path: &Path, options: &mut OpenOptions) -> io::Result<(File, bool)> {
     let direct = options.clone().custom_flags(DIRECT).open(path);
     match direct.and_then(|file| try_direct(&file).map(|()| file)) {
-        Err(error) if error.kind() == io::ErrorKind::InvalidInput => options.open(path),
-        opened => opened,
+        Err(error) if error.kind() == io::ErrorKind::InvalidInput => {
+            Ok((options.open(path)?, false))
+        }
+        opened => Ok((opened?, true)),
     }
 }
 

@@ -135,7 +135,7 @@ fn execute(directory: &Directory, operation: Operation) -> (io::Result<()>, Opti
             (file.and_then(|file| file.read_exact_at(&mut buffer, offset)), Some(buffer))
         }
         Operation::Write { area, offset, buffer } => {
-            let file = directory.file(area);
+            let file = directory.file_to_write(area);
             (file.and_then(|file| file.write_all_at(&buffer, offset)), Some(buffer))
         }
         Operation::Commit { area, offset, buffer } => {
@@ -146,6 +146,8 @@ fn execute(directory: &Directory, operation: Operation) -> (io::Result<()>, Opti
             };
             (file.and_then(commit), Some(buffer))
         }
-        Operation::Flush { area } => (directory.file(area).and_then(|file| file.sync_data()), None),
+        Operation::Flush { area } => {
+            (directory.file_to_flush(area).and_then(|file| file.sync_data()), None)
+        }
     }
 }

@@ -320,7 +320,13 @@ impl Reactor {
                     unreachable!("directory changes run on their own thread")
                 }
             };
-            match self.directory.file(area) {
+
+            let file = match step {
+                Step::Write => self.directory.file_to_write(area),
+                Step::Flush => self.directory.file_to_flush(area),
+                Step::Read | Step::Commit => self.directory.file(area),
+            };
+            match file {
                 Ok(file) => {
                     self.insert(Flight { ticket, file, step, class, offset, buffer, done: 0 })
                 }

@@ -12,13 +12,16 @@ use tokio::runtime::{Builder, LocalOptions};
 /// # Panics
 /// If an epoll instance cannot be created, or if called from inside another `block_on`.
 pub fn block_on<F: Future>(future: F) -> F::Output {
-    let runtime = Builder::new_current_thread()
-        .enable_all()
-        .build_local(LocalOptions::default())
-        .expect("failed to create the tokio runtime");
+    try_block_on(future).expect("failed to create the tokio runtime")
+}
+
+/// Like `block_on`, but fails if the runtime cannot be created, as when the process has no descriptors left.
+#[doc(hidden)]
+pub fn try_block_on<F: Future>(future: F) -> std::io::Result<F::Output> {
+    let runtime = Builder::new_current_thread().enable_all().build_local(LocalOptions::default())?;
     let output = runtime.block_on(future);
     runtime.shutdown_background(); // Do not wait for a pending DNS lookup.
-    output
+    Ok(output)
 }
 
 /// Spawns `future` on this thread. It runs to completion even if its `Task` is dropped. A panic in
