@@ -65,6 +65,24 @@ impl AsyncDb {
         }
     }
 
+    /// See [`Db::contains_key`](crate::Db::contains_key).
+    pub async fn contains_key(&self, key: impl AsRef<[u8]>) -> Result<bool> {
+        self.is_one(command("EXISTS", key.as_ref(), &[])?).await
+    }
+
+    /// See [`Db::len`](crate::Db::len).
+    pub async fn len(&self) -> Result<u64> {
+        match self.run_words(&[b"DBSIZE"]).await? {
+            Reply::Integer(count @ 0..) => Ok(count.unsigned_abs()),
+            other => Err(Error::unexpected(&other)),
+        }
+    }
+
+    /// See [`Db::is_empty`](crate::Db::is_empty).
+    pub async fn is_empty(&self) -> Result<bool> {
+        Ok(self.len().await? == 0)
+    }
+
     /// See [`Db::put`](crate::Db::put).
     pub async fn put(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<()> {
         self.set_if(key.as_ref(), value.as_ref(), None, &[]).await.map(drop)
@@ -119,7 +137,7 @@ impl AsyncDb {
         match (expected, new) {
             (_, Some(new)) => self.set_if(key, new, None, &condition(expected)).await,
             (Some(expected), None) => self.is_one(command("DELIFEQ", key, &[expected])?).await,
-            (None, None) => Ok(!self.is_one(command("EXISTS", key, &[])?).await?),
+            (None, None) => Ok(!self.contains_key(key).await?),
         }
     }
 
@@ -147,6 +165,11 @@ impl AsyncDb {
         Stream::new(self.clone(), scan)
     }
 
+    /// See [`Db::keys`](crate::Db::keys).
+    pub fn keys(&self, scan: Scan) -> Stream<Vec<u8>> {
+        Stream::new(self.clone(), scan)
+    }
+
     /// See [`Db::close`](crate::Db::close).
     pub async fn close(&self) -> Result<()> {
         self.node.close().await
@@ -159,8 +182,12 @@ impl AsyncDb {
                 "a scan needs a database that was opened with `Options::ordered(true)`",
             ));
         }
-        let arguments = [&b"KEYRANGE"[..], low].into_iter().chain(rest.iter().copied());
-        let parsed = OwnedInvocation::parse(arguments.map(Bytes::copy_from_slice).collect());
+        self.run_words(&[&[b"KEYRANGE", low], rest].concat()).await
+    }
+
+    async fn run_words(&self, words: &[&[u8]]) -> Result<Reply> {
+        let parsed =
+            OwnedInvocation::parse(words.iter().copied().map(Bytes::copy_from_slice).collect());
         self.run(parsed.map_err(|error| Error::of_request(&error))?, 0).await
     }
 

@@ -32,6 +32,21 @@ impl Db {
         block_on(self.0.get(key))
     }
 
+    /// Returns whether a key exists, without reading its value.
+    pub fn contains_key(&self, key: impl AsRef<[u8]>) -> Result<bool> {
+        block_on(self.0.contains_key(key))
+    }
+
+    /// Returns the number of keys, without visiting them.
+    pub fn len(&self) -> Result<u64> {
+        block_on(self.0.len())
+    }
+
+    /// Returns whether there are no keys.
+    pub fn is_empty(&self) -> Result<bool> {
+        block_on(self.0.is_empty())
+    }
+
     /// Writes a value, and removes the key's TTL.
     pub fn put(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<()> {
         block_on(self.0.put(key, value))
@@ -95,6 +110,11 @@ impl Db {
     /// that is written meanwhile. It omits the collections and the strings of more than 8 MiB that a server has written.
     pub fn scan(&self, scan: Scan) -> Iter {
         Iter(self.0.scan(scan))
+    }
+
+    /// Like [`Db::scan`], but returns only the keys, of any type, and reads no value.
+    pub fn keys(&self, scan: Scan) -> Iter<Vec<u8>> {
+        Iter(self.0.keys(scan))
     }
 
     /// Finishes the running operations, and closes the database for all of its handles.

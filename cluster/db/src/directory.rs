@@ -11,7 +11,7 @@ use std::rc::Rc;
 
 use evenkeel_engine::disk::{DirectoryState, Disk, directory_state, open_disk_limited};
 use evenkeel_engine::{AreaName, EngineError};
-use evenkeel_node::config::{NodeConfig, StartOptions};
+use evenkeel_node::config::{NodeConfig, ONE_SHARD_FILE, StartOptions};
 use evenkeel_node::error::NodeError;
 use evenkeel_node::node::Node;
 
@@ -26,7 +26,7 @@ pub(crate) async fn start_node(
 ) -> Result<Rc<Node>> {
     let marker = dir.join(CREATING);
     let io_error = |source| io_error(dir, source);
-    let mut started = start_on(lock(dir, file_count_max)?, config.clone()).await;
+    let mut started = start_on(dir, lock(dir, file_count_max)?, config.clone()).await;
     if matches!(started, Err(NodeError::Abandoned)) {
         let mut disk = lock(dir, file_count_max)?;
         // With the lock held, because another process may have created the database meanwhile.
@@ -37,7 +37,7 @@ pub(crate) async fn start_node(
                 removed.and_then(|()| flush_entries(dir)).map_err(io_error)?;
             }
             drop(disk);
-            started = start_on(lock(dir, file_count_max)?, config).await;
+            started = start_on(dir, lock(dir, file_count_max)?, config).await;
         }
     }
     let node = started.map_err(|error| Error::of_start(&error))?;
@@ -50,11 +50,15 @@ pub(crate) async fn start_node(
 /// Locks the directory, and marks it if it is empty.
 fn lock(dir: &Path, file_count_max: usize) -> Result<Box<dyn Disk>> {
     let disk = open_disk_limited(dir, file_count_max).map_err(|error| Error::of_engine(&error))?;
-    match directory_state(dir, &[CREATING]).map_err(|error| Error::of_engine(&error))? {
+    match directory_state(dir, &[CREATING, ONE_SHARD_FILE])
+        .map_err(|error| Error::of_engine(&error))?
+    {
         DirectoryState::Evenkeel => (),
         DirectoryState::Empty => {
-            let marked = File::create(dir.join(CREATING)).and_then(|_| flush_entries(dir));
-            marked.map_err(|source| io_error(dir, source))?;
+            for name in [CREATING, ONE_SHARD_FILE] {
+                let marked = File::create(dir.join(name)).and_then(|_| flush_entries(dir));
+                marked.map_err(|source| io_error(dir, source))?;
+            }
         }
         DirectoryState::Foreign => {
             let message =
@@ -66,9 +70,15 @@ fn lock(dir: &Path, file_count_max: usize) -> Result<Box<dyn Disk>> {
 }
 
 async fn start_on(
+    dir: &Path,
     disk: Box<dyn Disk>,
-    config: NodeConfig,
+    mut config: NodeConfig,
 ) -> std::result::Result<Rc<Node>, NodeError> {
+    // In one shard, a batch is one log entry. Earlier releases and the server create more.
+    if dir.join(ONE_SHARD_FILE).exists() {
+        config.cluster.shard_count = 1;
+    }
+
     let mut options = StartOptions::default();
     (options.is_alone, options.without_rebalancer) = (true, true);
     Box::pin(Node::start_with_options(config, disk, options)).await

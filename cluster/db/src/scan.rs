@@ -39,14 +39,40 @@ pub struct Entry {
     pub value: Vec<u8>,
 }
 
-/// The entries of [`AsyncDb::scan`]. It ends after an error.
+/// The results of [`AsyncDb::scan`] or [`AsyncDb::keys`]. It ends after an error.
 #[must_use = "a scan reads nothing until it is polled"]
-pub struct Stream(BoxStream<'static, Result<Entry>>);
+pub struct Stream<T = Entry>(BoxStream<'static, Result<T>>);
 
-/// The entries of [`Db::scan`](crate::Db::scan). It ends after an error.
+/// The results of [`Db::scan`](crate::Db::scan) or [`Db::keys`](crate::Db::keys). It ends after an error.
 #[must_use = "a scan reads nothing until it is iterated"]
 #[derive(Debug)]
-pub struct Iter(pub(crate) Stream);
+pub struct Iter<T = Entry>(pub(crate) Stream<T>);
+
+/// What a scan returns for each key.
+pub(crate) trait Item: Sized + Send + 'static {
+    const HAS_VALUE: bool;
+
+    /// Converts one key's part of a page. Returns `None` for a key that the scan omits.
+    fn of(replies: &[Reply]) -> Option<Self>;
+}
+
+impl Item for Entry {
+    const HAS_VALUE: bool = true;
+
+    fn of(replies: &[Reply]) -> Option<Entry> {
+        let [Reply::Bulk(key), Reply::Bulk(value)] = replies else { return None };
+        Some(Entry { key: key.to_vec(), value: value.to_vec() })
+    }
+}
+
+impl Item for Vec<u8> {
+    const HAS_VALUE: bool = false;
+
+    fn of(replies: &[Reply]) -> Option<Vec<u8>> {
+        let [Reply::Bulk(key)] = replies else { return None };
+        Some(key.to_vec())
+    }
+}
 
 impl Scan {
     /// Selects all keys.
@@ -77,26 +103,23 @@ impl Scan {
     }
 
     /// Reads up to `count` keys, and removes them from the selection. Returns `None` if there are no more.
-    async fn next_page(&mut self, db: &AsyncDb, count: usize) -> Result<Option<Vec<Entry>>> {
+    async fn next_page<T: Item>(&mut self, db: &AsyncDb, count: usize) -> Result<Option<Vec<T>>> {
         let low = argument(&self.low, b'-');
         let high = argument(&self.high, b'+');
         let count = count.to_string();
-        let mut rest = vec![&high[..], b"COUNT", count.as_bytes(), b"WITHVALUES"];
+        let mut rest = vec![&high[..], b"COUNT", count.as_bytes()];
+        rest.extend(T::HAS_VALUE.then_some(&b"WITHVALUES"[..]));
         rest.extend(self.is_reversed.then_some(&b"REV"[..]));
         let items = match db.read_range(&low, &rest).await? {
             Reply::Array(items) => items,
             other => return Err(Error::unexpected(&other)),
         };
-        let Some([Reply::Bulk(last), _]) = items.last_chunk() else { return Ok(None) };
+
+        let by_key = items.chunks_exact(1 + usize::from(T::HAS_VALUE));
+        let Some([Reply::Bulk(last), ..]) = by_key.clone().next_back() else { return Ok(None) };
         *(if self.is_reversed { &mut self.high } else { &mut self.low }) =
             Bound::Excluded(last.to_vec());
-        let entries = items.as_chunks().0.iter().filter_map(|pair| match pair {
-            [Reply::Bulk(key), Reply::Bulk(value)] => {
-                Some(Entry { key: key.to_vec(), value: value.to_vec() })
-            }
-            _ => None,
-        });
-        Ok(Some(entries.collect()))
+        Ok(Some(by_key.filter_map(T::of).collect()))
     }
 }
 
@@ -108,44 +131,44 @@ fn argument(bound: &Bound<Vec<u8>>, unbounded: u8) -> Vec<u8> {
     }
 }
 
-impl Stream {
-    pub(crate) fn new(db: AsyncDb, scan: Scan) -> Stream {
+impl<T> Stream<T> {
+    pub(crate) fn new(db: AsyncDb, scan: Scan) -> Stream<T>
+    where
+        T: Item,
+    {
         let pages =
             stream::try_unfold((db, scan, PAGE_COUNT_MIN), |(db, mut scan, count)| async move {
-                let page = scan.next_page(&db, count).await?;
+                let page = scan.next_page::<T>(&db, count).await?;
                 let next = (db, scan, PAGE_COUNT_MAX.min(2 * count));
                 Ok(page.map(|entries| (stream::iter(entries).map(Ok), next)))
             });
         Stream(pages.try_flatten().fuse().boxed())
     }
 
-    /// Returns the next entry, or `None` at the end.
-    pub async fn next(&mut self) -> Option<Result<Entry>> {
+    /// Returns the next result, or `None` at the end.
+    pub async fn next(&mut self) -> Option<Result<T>> {
         self.0.next().await
     }
 }
 
-impl futures_util::Stream for Stream {
-    type Item = Result<Entry>;
+impl<T> futures_util::Stream for Stream<T> {
+    type Item = Result<T>;
 
-    fn poll_next(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Entry>>> {
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<T>>> {
         self.0.poll_next_unpin(context)
     }
 }
 
-impl std::fmt::Debug for Stream {
+impl<T> std::fmt::Debug for Stream<T> {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         formatter.debug_struct("Stream").finish_non_exhaustive()
     }
 }
 
-impl Iterator for Iter {
-    type Item = Result<Entry>;
+impl<T> Iterator for Iter<T> {
+    type Item = Result<T>;
 
-    fn next(&mut self) -> Option<Result<Entry>> {
+    fn next(&mut self) -> Option<Result<T>> {
         pollster::block_on(self.0.next())
     }
 }

@@ -26,7 +26,9 @@ fn kind<T: std::fmt::Debug>(result: Result<T>) -> ErrorKind {
 }
 
 fn keys(db: &Db, scan: Scan) -> Vec<Vec<u8>> {
-    db.scan(scan).map(|entry| entry.unwrap().key).collect()
+    let keys = Vec::from_iter(db.keys(scan.clone()).map(Result::unwrap));
+    assert!(db.scan(scan).map(|entry| entry.unwrap().key).eq(keys.iter().cloned()));
+    keys
 }
 
 /// Bytes that do not compress.
@@ -67,6 +69,11 @@ fn values_and_ttls_survive_a_reopening() {
         ["kept", "brief", "deleted"].map(|key| db.ttl(key).unwrap()),
         [Ttl::Unlimited, Ttl::Absent, Ttl::Absent]
     );
+    assert_eq!(
+        ["", "brief", "deleted"].map(|key| db.contains_key(key).unwrap()),
+        [true, false, false]
+    );
+    assert_eq!((db.len(), db.is_empty()), (Ok(4), Ok(false)));
     let clone = db.clone();
     assert_eq!([db.close(), db.close()], [Ok(()), Ok(())]);
     assert_eq!(kind(clone.get("kept")), ErrorKind::Closed);
@@ -165,6 +172,7 @@ fn invalid_input_changes_nothing() {
     ];
     assert_eq!(results.map(kind), [ErrorKind::InvalidInput; 6]);
     assert_eq!((db.write(&Batch::new()), keys(&db, Scan::all())), (Ok(()), Vec::new()));
+    assert_eq!(db.is_empty(), Ok(true));
 }
 
 #[test]
@@ -258,6 +266,21 @@ fn a_log_with_many_files_keeps_few_of_them_open() {
     let real_dir = dir.canonicalize().unwrap();
     let open_count = paths.filter(|path| path.parent() == Some(&real_dir)).count();
     assert!((1..=6).contains(&open_count), "{open_count} files are open, and the values take 8");
+}
+
+#[test]
+fn a_batch_is_logged_once() {
+    let values = [6, 7].map(|seed| noise(1000, seed));
+    let (dir, _parent) = new_path();
+    let db = Db::open(&dir).unwrap();
+    db.write(Batch::new().put("a", &values[0]).put("b", &values[1])).unwrap();
+    drop(db);
+
+    let log = std::fs::read(dir.join("segment-00000001.log")).unwrap();
+    let copy_count = |value: Vec<u8>| {
+        log[..1 << 20].windows(16).filter(|bytes| *bytes == &value[500..516]).count()
+    };
+    assert_eq!(values.map(copy_count), [1, 1]);
 }
 
 #[test]

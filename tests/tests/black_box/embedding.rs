@@ -42,6 +42,18 @@ fn a_directory_passes_from_the_library_to_the_server_and_back() {
 }
 
 #[test]
+fn the_library_opens_a_directory_with_the_default_number_of_shards() {
+    let mut node = Standalone::start_in(TempDir::new(), &["cluster.shards=64"]);
+    check(&mut node.connect(), "INCR a", "Integer(1)");
+    node.process.kill().unwrap();
+    node.process.wait().unwrap();
+
+    let db = Db::open(node.temp.path.join("data")).unwrap();
+    db.write(Batch::new().put("b", "2").put("c", "3")).unwrap();
+    assert_eq!((db.get("a"), db.len()), (Ok(Some(b"1".to_vec())), Ok(3)));
+}
+
+#[test]
 fn the_page_has_the_tested_example() {
     let example = include_str!("embedding/cluster_example.rs").replace("pub(crate) ", "");
     assert!(include_str!("../../../docs/embedding.md").contains(&example));

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use evenkeel_engine::disk::Backend;
 use evenkeel_engine::store::EvictionPolicy;
-use evenkeel_node::config::{Endpoint, NodeProfile};
+use evenkeel_node::config::{Endpoint, NodeProfile, ONE_SHARD_FILE, SHARD_COUNT_DEFAULT};
 use serde::{Deserialize, Serialize};
 use yaml_serde::Value;
 
@@ -419,6 +419,10 @@ impl Config {
             self.check_advertised_addresses()?;
         }
         self.log.level = self.log.level.split(',').map(str::trim).collect::<Vec<_>>().join(",");
+        if self.cluster.shards == SHARD_COUNT_DEFAULT && self.node.dir.join(ONE_SHARD_FILE).exists()
+        {
+            self.cluster.shards = 1;
+        }
         self.complete_memory()?;
         self.check()?;
         Ok(self)

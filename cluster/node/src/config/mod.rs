@@ -21,6 +21,10 @@ mod peer_security;
 /// Default number of shards.
 pub const SHARD_COUNT_DEFAULT: u32 = 64;
 
+/// An empty file in a data directory that `evenkeel-db` has created. With it, the default is one shard.
+#[doc(hidden)]
+pub const ONE_SHARD_FILE: &str = "ONE_SHARD";
+
 /// Maximum number of shards. Each shard owns at least one hash slot.
 pub const SHARD_COUNT_MAX: u32 = 4096;
 

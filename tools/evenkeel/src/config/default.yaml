@@ -90,7 +90,8 @@ cluster:
   # Cluster ID, 1 to 18446744073709551615. Choose a unique value, use it on every node, and never
   # change it.
   id: 1
-  # Number of shards, 1 to 4096. Cannot be changed after the cluster first starts.
+  # Number of shards, 1 to 4096. Cannot be changed after the cluster first starts. In a directory
+  # that `evenkeel-db` has created, the default stands for one shard.
   shards: 64
   # How to handle a key whose shard is led by another node: proxy (forward the request to the
   # leader) or redirect (reply with MOVED, for Redis Cluster clients).
