@@ -27,6 +27,7 @@ mod device;
 mod embedded;
 mod fjall;
 mod foyer;
+mod gets;
 mod log;
 mod node;
 mod overwrites;
@@ -63,7 +64,7 @@ pub struct EnginesArguments {
     /// Number of rounds.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..))]
     rounds: u16,
-    /// For `commits` and `reads`: duration of each measurement.
+    /// For `commits`, `reads` and `gets`: duration of each measurement.
     #[arg(long, default_value_t = 2.0)]
     seconds: f64,
     /// For `commits`: write the latencies to FILE-ENGINE.hgrm, FILE-ENGINE.hlog and FILE.svg.
@@ -81,6 +82,8 @@ enum Question {
     Overwrites,
     /// Reads of values that are not in memory, compared with `fio`.
     Reads,
+    /// Single reads of values that are in memory, from one thread.
+    Gets,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -123,6 +126,7 @@ pub(crate) fn run(arguments: &EnginesArguments) -> Result<(), BenchError> {
         Question::Commits => &[Name::Raw, Name::Log, Name::Node, Name::Db, Name::Fjall, Name::Redb],
         Question::Overwrites => &[Name::Node, Name::Db, Name::Fjall, Name::Redb],
         Question::Reads => &[Name::Log, Name::Fjall, Name::Redb, Name::Foyer],
+        Question::Gets => &[Name::Db, Name::Fjall, Name::Redb],
     };
     if let Some(name) = arguments.engines.iter().find(|name| !supported.contains(name)) {
         let question = arguments.question;
@@ -133,6 +137,7 @@ pub(crate) fn run(arguments: &EnginesArguments) -> Result<(), BenchError> {
         Question::Commits => commits::run(arguments, names),
         Question::Overwrites => overwrites::run(arguments, names),
         Question::Reads => reads::run(arguments, names),
+        Question::Gets => gets::run(arguments, names),
     }
 }
 

@@ -100,6 +100,10 @@ pub(super) fn by_threads(
     threads: usize,
     read: impl Fn(&[u64]) -> Result<usize, BenchError> + Sync,
 ) -> Result<usize, BenchError> {
+    if keys.len() == 1 {
+        return read(keys);
+    }
+
     std::thread::scope(|scope| {
         let read = &read;
         let shares = keys.chunks(keys.len().div_ceil(threads).max(1));
