@@ -42,7 +42,7 @@ fn hits<C: Cache>(requests: &[Asked], mut cache: C, maintain: impl Fn(&C)) -> f6
     let mut hits = 0;
     for asked in requests {
         // Scramble the keys: trace keys are regular, which some hash functions handle badly.
-        let key = workload::mixed(asked.key);
+        let key = evenkeel_core::scramble::mix(asked.key);
         if cache.get(key).is_some() {
             hits += 1;
         } else {

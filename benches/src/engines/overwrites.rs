@@ -42,7 +42,7 @@ fn measure(engine: &mut dyn Engine, arguments: &EnginesArguments) -> Result<Stri
     let mut puts = 0;
     let sample_interval = (keys / SAMPLE_COUNT).max(1);
     while puts < times * keys {
-        let drawn = (0..group).map(|_| workload::mixed(zipf.draw(&mut random)) % keys);
+        let drawn = (0..group).map(|_| evenkeel_core::scramble::mix(zipf.draw(&mut random)) % keys);
         engine.commit(&drawn.collect::<Vec<_>>(), &value)?;
         puts += group;
         if puts % sample_interval < group {

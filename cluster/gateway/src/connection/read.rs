@@ -1,8 +1,6 @@
 //! The read half of a connection: receives input, and starts its commands while they may run.
 
-use std::pin::pin;
-
-use bytes::BytesMut;
+use bytes::{Buf, BytesMut};
 use evenkeel_runtime::net::TcpReader;
 use evenkeel_runtime::{clock, either, sleep, yield_now};
 use evenkeel_wire::reply::Reply;

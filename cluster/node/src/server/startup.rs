@@ -298,19 +298,7 @@ pub(super) async fn recover(
     let opened = Engine::open(disk, options, &mut recovery).await;
     let (engine, opened) = opened.map_err(|error| open_error(config, error))?;
 
-    if let Some(count) = recovery.mismatched_shard_count() {
-        let configured = config.cluster.shard_count;
-        let problem = format!(
-            "the cluster has {count} shards, but `cluster.shards` is {configured}: the shard \
-             count cannot be changed"
-        );
-        return Err(NodeError::Config { problem });
-    }
-    if let Some(location) = recovery.unreadable_record {
-        let segment = location.segment;
-        let offset = location.offset;
-        return Err(NodeError::Foreign { segment, offset });
-    }
+    check_recovered(config, &recovery)?;
 
     tracing::info!(
         records = opened.records,
@@ -366,6 +354,24 @@ pub(super) async fn recover(
         page_segments,
         damaged,
     })
+}
+
+/// Refuses a log with another shard count, or with a record that this release cannot read.
+fn check_recovered(config: &NodeConfig, recovery: &Recovery<'_>) -> Result<(), NodeError> {
+    if let Some(count) = recovery.mismatched_shard_count() {
+        let configured = config.cluster.shard_count;
+        let problem = format!(
+            "the cluster has {count} shards, but `cluster.shards` is {configured}: the shard \
+             count cannot be changed"
+        );
+        return Err(NodeError::Config { problem });
+    }
+    if let Some(location) = recovery.unreadable_record {
+        let segment = location.segment;
+        let offset = location.offset;
+        return Err(NodeError::Foreign { segment, offset });
+    }
+    Ok(())
 }
 
 /// Converts an error from opening the engine. An ownership error names both the actual and the

@@ -82,7 +82,7 @@ fn record(position: u64, payload: &[u8]) -> Record<'_> {
 
 /// Writes values of many sizes over several segments and reads them after a crash and after a clean
 /// stop.
-fn check_backend(backend: Backend, name: &str) {
+fn check_backend(backend: Backend) {
     let (dir, _parent) = new_path();
     let Some(first) = disk(&dir, backend) else { return };
     println!("{}", first.name());
@@ -240,12 +240,12 @@ fn a_flood_of_operations_of_every_class_completes() {
 
 #[test]
 fn io_uring_stores_and_returns_data() {
-    check_backend(Backend::IoUring, "uring");
+    check_backend(Backend::IoUring);
 }
 
 #[test]
 fn the_thread_pool_stores_and_returns_data() {
-    check_backend(Backend::ThreadPool, "pool");
+    check_backend(Backend::ThreadPool);
 }
 
 #[test]

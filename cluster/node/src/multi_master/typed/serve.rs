@@ -122,14 +122,9 @@ impl MultiMaster {
         request: Evaluate,
     ) -> Result<Evaluated> {
         let Evaluate { key, seen, commands } = request;
-        let commands =
-            commands.into_iter().map(|command| OwnedInvocation::parse(command.arguments));
-        let commands: Vec<OwnedInvocation> = commands.collect::<Result<_>>()?;
-        let plan_of = |command: &OwnedInvocation| {
-            let command = command.borrowed();
-            Plan::of(&command).filter(|_| command.keys().eq([&key[..]])).ok_or_else(malformed)
-        };
-        let plans: Vec<Plan> = commands.iter().map(plan_of).collect::<Result<_>>()?;
+        let (commands, plans) =
+            parse_commands(&key, commands.into_iter().map(|command| command.arguments))?;
+
         let seen: Vec<Received> = seen.iter().map(Received::decode).collect::<Result<_>>()?;
         let Some((mut locked, mut merged)) = Received::lock_and_merge(&seen, replica, &key).await?
         else {
@@ -138,6 +133,7 @@ impl MultiMaster {
         // A purge waits for this ticket, so it cannot miss a change of the TTL that is evaluated below.
         let ticket = shard.begin_write(layout)?;
         replica.emit(&key, VersionEvent::Merged { old: &locked.versions, new: &merged });
+
         let mut evaluator = Evaluator {
             key: &key,
             versions: merged.clone(),
@@ -147,6 +143,7 @@ impl MultiMaster {
             settled_ms: self.settled_ms(shard),
             last_projection: &self.last_projection,
         };
+
         let mut result = Evaluated::default();
         let mut projected_count = 0;
         let mut replies_size = 0;
@@ -158,6 +155,7 @@ impl MultiMaster {
             if plan.scope == Scope::All {
                 projected_count += evaluator.versions.element_count();
             }
+
             let reply = match evaluator
                 .evaluate_stored(&locked, &mut merged, &command, plan)
                 .await?
@@ -169,6 +167,7 @@ impl MultiMaster {
                 Ok((reply, None)) => reply,
                 Err(error) => error.into(),
             };
+
             let reply = encoding::reply::encode_shared(&reply);
             replies_size += reply.len();
             result.replies.push(reply);
@@ -178,6 +177,7 @@ impl MultiMaster {
             }
             yield_at(index + 1).await;
         }
+
         let versions = evaluator.versions;
         result.digest = digest(&key, &versions);
         result.is_changed = result.digest != digest(&key, &merged);
@@ -188,6 +188,7 @@ impl MultiMaster {
                 false => encode_set(&versions),
             };
         }
+
         let class = if result.is_changed { WriteClass::Put } else { WriteClass::Copy };
         locked.store(versions, class).await?;
         Ok(result)
@@ -231,4 +232,19 @@ fn is_sent_whole(versions: &VersionSet) -> bool {
 /// A merge cannot be refused, so what all replicas write on their own must fit in one frame together.
 fn collection_size_max(layout: &Layout) -> usize {
     MULTI_MASTER_COLLECTION_SIZE_MAX.min(MULTI_MASTER_RESTORED_SIZE_MAX / layout.replicas.len())
+}
+
+/// Fails unless each command is for this key alone.
+fn parse_commands(
+    key: &[u8],
+    commands: impl Iterator<Item = Vec<Bytes>>,
+) -> Result<(Vec<OwnedInvocation>, Vec<Plan>)> {
+    let commands: Vec<OwnedInvocation> =
+        commands.map(OwnedInvocation::parse).collect::<Result<_>>()?;
+    let plan_of = |command: &OwnedInvocation| {
+        let command = command.borrowed();
+        Plan::of(&command).filter(|_| command.keys().eq([key])).ok_or_else(malformed)
+    };
+    let plans = commands.iter().map(plan_of).collect::<Result<_>>()?;
+    Ok((commands, plans))
 }

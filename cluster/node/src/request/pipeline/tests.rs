@@ -42,9 +42,8 @@ fn a_read_is_retried_if_an_earlier_read_was_looked_up_later() {
     let order = PipelineOrder::new();
     let first = granted(order.enter(Kind::Read, Slots::None));
     let second = granted(order.enter(Kind::Read, Slots::None));
-    let of_first = read_now(&order, 1);
+    read_now(&order, 1);
     let of_second = read_now(&order, 1);
-    drop(of_first);
     assert!(first.wait_for_earlier_reads().is_none() && !order.is_idle());
     let mut wakeup = second.wait_for_earlier_reads().expect("the first read is running");
     let retry = read_now(&order, 1);
