@@ -11,7 +11,7 @@ import { h, patch } from "../lib/dom.js";
 import { NONE, count, size, timeLeft, typeName } from "../lib/format.js";
 import { treeRows } from "../lib/key-tree.js";
 import { listKeys } from "../lib/keys.js";
-import { parseSearch } from "../lib/search.js";
+import { parseSearch, resemblesPattern } from "../lib/search.js";
 import { allowsSomeKeys } from "../lib/session.js";
 import { deleteMatches } from "./bulk-forms.js";
 import { icon } from "./icons.js";
@@ -55,7 +55,7 @@ export class KeyList {
   /**
    * @param {AbortSignal} signal
    * @param {Keyspace} keyspace
-   * @param {(key: string | null, prefix?: string) => string} href
+   * @param {(change: {key: string | null, prefix?: string, forcesPattern?: boolean}) => string} href
    * @param {() => void} onDeleted Called after a deletion of the matching keys.
    */
   constructor(signal, keyspace, href, onDeleted) {
@@ -182,6 +182,7 @@ export class KeyList {
     const { rows, controls } = paginate(all, this.#page, PAGE_SIZE, (page) => {
       this.#page = page;
       this.#draw();
+      if (this.element.getBoundingClientRect().top < 0) this.element.scrollIntoView();
     });
     patch(
       this.element,
@@ -195,6 +196,8 @@ export class KeyList {
   /** @param {TreeRow[]} rows */
   #table(rows) {
     const named = rows.map((row) => ({ ...row, ...row.metadata, name: escapeKey(row.key) }));
+    // A pattern has further conditions, which a search for a prefix would drop.
+    const hasSearchLinks = !this.#search.isPattern && rows.some((row) => row.keyCount);
     return table(
       named,
       [
@@ -202,13 +205,18 @@ export class KeyList {
         {
           title: "Type",
           kind: "nowrap",
-          cell: (it) => (it.keyCount ? this.#searchLink(it) : it.type ? typeName(it.type) : NONE),
+          cell: (it) => !it.keyCount && (it.type ? typeName(it.type) : NONE),
         },
         { title: "TTL", kind: "number", cell: (it) => !it.keyCount && timeLeft(it.expiresAtMs) },
         {
           title: "Size",
           kind: "number",
           cell: (it) => (it.keyCount ? count(it.keyCount, "key") : sizeOf(it)),
+        },
+        hasSearchLinks && {
+          title: "Actions",
+          kind: "buttons",
+          cell: (it) => !!it.keyCount && this.#searchLink(it),
         },
       ],
       // A key may have the name of a prefix.
@@ -223,7 +231,7 @@ export class KeyList {
   #nameCell({ name, depth, keyCount, isOpen }) {
     const common = { title: name, class: `name depth-${Math.min(depth, INDENT_COUNT_MAX)}` };
     if (!keyCount) {
-      const state = { href: this.#href(name), "aria-current": name === this.#selected && "true" };
+      const state = { href: this.#href({ key: name }), "aria-current": name === this.#selected && "true" };
       return h("a", { ...common, ...state }, name || h("em", {}, "empty key"));
     }
     const onclick = () => {
@@ -236,9 +244,7 @@ export class KeyList {
 
   /** @param {{name: string}} prefix */
   #searchLink({ name }) {
-    // A pattern has further conditions, which a search for the prefix would drop.
-    if (this.#search.isPattern) return null;
-    const href = this.#href(null, name.replaceAll("*", "\\*"));
+    const href = this.#href({ key: null, prefix: name.replaceAll("*", "\\*") });
     return h("a", { href, "aria-label": `Search ${name}` }, "Search");
   }
 
@@ -250,10 +256,20 @@ export class KeyList {
 
   #placeholder() {
     if (this.#running) return loading("Searching…");
+    const offer = resemblesPattern(this.#search) && this.#patternOffer();
     if (this.#next !== null)
-      return empty("No match so far", "Continue to search the rest of the keyspace.");
+      return empty("No match so far", ["Continue to search the rest of the keyspace. ", offer]);
     if (this.#search.text === "" && this.#search.type === null) return empty("No keys");
-    return empty("No key matches", "Enter a prefix or a pattern. Write \\* for a literal *.");
+    const hint = offer || "Enter a prefix or a pattern. Write \\* for a literal *.";
+    return empty("No key matches", hint);
+  }
+
+  #patternOffer() {
+    const href = this.#href({ key: null, forcesPattern: true });
+    return [
+      "Without *, the text is a prefix, in which ? and […] are not wildcards. ",
+      h("a", { href }, "Search as a pattern"),
+    ];
   }
 }
 

@@ -18,10 +18,11 @@ import { parseKey } from "./bytes.js";
  * Text with an unescaped `*` is a glob pattern, as in `SCAN MATCH`. Any other text is a prefix.
  * @param {string} text
  * @param {string | null} [type]
+ * @param {boolean} [forcesPattern] Makes text without `*` a pattern too.
  * @returns {Search}
  */
-export function parseSearch(text, type = null) {
-  const isPattern = text.replace(/\\./gs, "").includes("*");
+export function parseSearch(text, type = null, forcesPattern = false) {
+  const isPattern = forcesPattern || withoutEscapes(text).includes("*");
   /** @type {Term[]} */
   const terms = isPattern ? parsePattern(text) : [...parseKey(text), "*"];
   const prefix = [];
@@ -36,6 +37,19 @@ export function parseSearch(text, type = null) {
     prefix: Uint8Array.from(prefix),
     matches: (key) => matches(terms, key),
   };
+}
+
+/**
+ * Whether the search is for a prefix whose `?` or `[…]` would be a wildcard in a pattern.
+ * @param {Search} search
+ */
+export function resemblesPattern({ text, isPattern }) {
+  return !isPattern && /\?|\[.+\]/s.test(withoutEscapes(text));
+}
+
+/** @param {string} text Each escaped character becomes one that has no meaning in a pattern. */
+function withoutEscapes(text) {
+  return text.replace(/\\./gs, "_");
 }
 
 /** @param {string} text */

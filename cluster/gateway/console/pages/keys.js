@@ -18,7 +18,12 @@ import { allowsSomeKeys } from "../lib/session.js";
 
 /**
  * What the URL's query says. An empty type stands for every type, and an empty view for the list.
- * @typedef {{prefix: string, type: string, view: string, key: string | null}} Selection
+ * @typedef {object} Selection
+ * @property {string} prefix
+ * @property {boolean} forcesPattern Whether `prefix` is a pattern even without `*`.
+ * @property {string} type
+ * @property {string} view
+ * @property {string | null} key
  */
 
 /** @type {[string, string][]} */
@@ -54,17 +59,12 @@ function browser(signal, keyspace) {
   let shown = null;
   const hrefOf = (/** @type {Partial<Selection>} */ it) => linkTo(name, { ...shown, ...it });
   const search = () => {
-    if (canScan && shown) list.search(parseSearch(shown.prefix, shown.type || null), !!shown.view);
+    if (canScan && shown) list.search(searchOf(shown), !!shown.view);
   };
-  const list = new KeyList(
-    signal,
-    keyspace,
-    (key, prefix = shown?.prefix) => hrefOf({ key, prefix }),
-    () => {
-      search();
-      if (shown && shown.key !== null) detail.show(parseKey(shown.key), false);
-    },
-  );
+  const list = new KeyList(signal, keyspace, hrefOf, () => {
+    search();
+    if (shown && shown.key !== null) detail.show(parseKey(shown.key), false);
+  });
   const open = (/** @type {string} */ key) => {
     if (key === shown?.key) detail.show(parseKey(key), true);
     else location.hash = hrefOf({ key });
@@ -84,7 +84,8 @@ function browser(signal, keyspace) {
   );
   const text = input({ type: "search", class: "mono" });
   const [type, view] = [select(TYPE_OPTIONS), select(VIEW_OPTIONS)];
-  const typedPrefix = () => (canScan ? escapeKey(parseSearch(text.value).prefix) : text.value);
+  const typedPrefix = () =>
+    canScan ? escapeKey(searchOf(withText(shown, text.value)).prefix) : text.value;
   const form = h(
     "form",
     { class: "card search", role: "search" },
@@ -98,7 +99,7 @@ function browser(signal, keyspace) {
   type.onchange = view.onchange = () => form.requestSubmit();
   form.onsubmit = (event) => {
     event.preventDefault();
-    const typed = { prefix: text.value, type: type.value, view: view.value, key: null };
+    const typed = { ...withText(shown, text.value), type: type.value, view: view.value };
     if (!canScan) open(text.value);
     else if (isSameSearch(typed, shown)) search();
     else location.hash = hrefOf(typed);
@@ -110,6 +111,7 @@ function browser(signal, keyspace) {
       [text.value, type.value, view.value] = [next.prefix, next.type, next.view];
       search();
     }
+    detail.element.hidden = canScan && next.key === null;
     if (next.key !== before?.key)
       detail.show(next.key === null ? null : parseKey(next.key), before !== null);
     list.select(next.key);
@@ -119,22 +121,38 @@ function browser(signal, keyspace) {
 }
 
 /** @type {(keyspace: string, selection: Partial<Selection>) => string} */
-function linkTo(keyspace, { prefix, type, view, key = null }) {
+function linkTo(keyspace, { prefix, forcesPattern, type, view, key = null }) {
   const search = { prefix: prefix || null, type: type || null, view: view || null };
-  return link("keys", { keyspace, ...search, key });
+  return link("keys", { keyspace, ...search, pattern: forcesPattern ? "true" : null, key });
 }
 
 /** @type {(query: URLSearchParams, canRead: boolean) => Selection} */
 function selectionOf(query, canRead) {
   return {
     prefix: query.get("prefix") ?? "",
+    forcesPattern: !!query.get("prefix") && query.get("pattern") === "true",
     type: TYPES.find((it) => canRead && it === query.get("type")) ?? "",
     view: query.get("view") === "tree" ? "tree" : "",
     key: query.get("key"),
   };
 }
 
+/**
+ * Returns a selection with only this text. The choice of a pattern lasts as long as its text.
+ * @type {(shown: Selection | null, text: string) => Selection}
+ */
+function withText(shown, text) {
+  const forcesPattern = text === shown?.prefix && shown.forcesPattern;
+  return { prefix: text, forcesPattern, type: "", view: "", key: null };
+}
+
+/** @param {Selection} selection */
+function searchOf({ prefix, type, forcesPattern }) {
+  return parseSearch(prefix, type || null, forcesPattern);
+}
+
 /** @type {(a: Selection, b: Selection | null) => boolean} */
 function isSameSearch(a, b) {
-  return a.prefix === b?.prefix && a.type === b.type && a.view === b.view;
+  const isSameText = a.prefix === b?.prefix && a.forcesPattern === b.forcesPattern;
+  return isSameText && a.type === b.type && a.view === b.view;
 }
