@@ -51,7 +51,7 @@ export function keyspacesPage(signal, route) {
   });
   const header = pageHeader(
     "Keyspaces",
-    "Each keyspace has its own replication mode and memory budget. Keys and memory are those of this node, or of its first member if it runs several.",
+    "Each keyspace has its own replication mode. Those with an automatic budget use one pool of memory. Keys and memory are those of this node, or of its first member if it runs several.",
     toggle,
     allows("admin") && createButton("Create keyspace", () => createKeyspace().then(region.refresh)),
   );
@@ -78,7 +78,10 @@ function keyspaceTable(keyspaces, refresh) {
     ];
   const memory = (/** @type {Keyspace} */ it) => {
     const { node_memory_bytes: used, memory_max_bytes: max } = it;
-    return usage(used, max, `${size(used)} of ${size(max)}${it.memory_auto ? ", shared" : ""}`);
+    return [
+      usage(used, max, `${size(used)} of ${size(max)}`),
+      it.memory_auto && h("div", { class: "muted detail" }, "Automatic budget"),
+    ];
   };
   return table(
     keyspaces,
