@@ -335,10 +335,13 @@ def shows_a_tree_of_prefixes_and_filters_by_type(page):
     page.get_by_label("View").select_option("Tree")
     expect(names).to_have_text([odd, "t:a:", "t:b:only"])
     expect(listing.locator("td[data-label='Size']")).to_have_text(["2 keys", "5 keys", "0 B"])
+    expect(listing.locator("td[data-label='Type']")).to_have_text(["", "", "String"])
+    assert listing.bounding_box()["width"] == page.get_by_role("search").bounding_box()["width"]
     click(listing, "t:a:")
     click(listing, "t:a:deep:er:")
     deep = ["t:a:deep:er:", "t:a:deep:er:1", "t:a:deep:er:2"]
     expect(names).to_have_text([odd, "t:a:", "t:a:", "t:a:1", *deep, "t:a:set", "t:b:only"])
+    expect(listing.locator(".table")).to_have_css("max-height", "none")
     expect(page.locator("main img, main b")).to_have_count(0)
     listing.get_by_role("link", name=f"Search {odd}").click()
     expect(names).to_have_text([odd + "1", odd + "2"])
@@ -455,6 +458,10 @@ def sorts_keys_across_pages_and_continues_a_paused_search(page):
 def finds_keys_by_pattern_and_shows_their_ttl_and_size(page):
     put_keys("cache", ["user:*", "user:2:cart", "users?[1]"])
     api("PUT", key_path("cache", "user:1") + "?ttl_ms=178200000", b"x" * 2048)
+    for text, keys in [("user:?", ["user:*", "user:1"]), ("user:[12]", ["user:1"])]:
+        listing = search(page, text)
+        listing.get_by_role("link", name="Search as a pattern").click()
+        expect(listing.get_by_role("link")).to_have_text(keys)
     for text, keys in [
         (r"user:\*", ["user:*"]),
         ("*:cart", ["user:2:cart"]),
@@ -519,9 +526,13 @@ def creates_and_alters_a_keyspace(page):
     dialog = page.get_by_role("dialog")
     fill(dialog, "Name", "carts")
     expect(dialog.get_by_label("Consistency")).to_have_count(0)
-    dialog.get_by_role("radio", name="local").check()
+    replication = dialog.get_by_label("Replication", exact=True)
+    dialog.get_by_role("radio", name="Cache in memory").check()
+    expect(replication.locator("option")).to_have_text(["primary-replica", "local"])
+    replication.select_option("local")
     expect(dialog.get_by_label("Partitioner")).to_have_count(0)
-    dialog.get_by_role("radio", name="multi-master").check()
+    dialog.get_by_role("radio", name="Store").check()
+    replication.select_option("multi-master")
     dialog.get_by_label("Partitioner").select_option("ring")
     fill(dialog, "Shards", "2")
     submit(page, "Create")
@@ -582,10 +593,14 @@ def lists_and_splits_key_ranges(page):
     click(page, "Create keyspace")
     dialog = page.get_by_role("dialog")
     fill(dialog, "Name", "orders")
-    dialog.get_by_role("radio", name=re.compile("^raft")).check()
+    dialog.get_by_role("radio", name="Cache on disk").check()
+    expect(dialog).to_contain_text("This keyspace will delete keys")
+    dialog.get_by_label("Replication", exact=True).select_option("raft")
+    dialog.get_by_role("radio", name="Store").check()
     dialog.get_by_label("Partitioner").select_option("range")
     fill(dialog, "Split keys", MARKUP)
     submit(page, "Create")
+    expect(page.get_by_role("row", name="orders")).to_contain_text("Storeraft")
     for key in ["1", "a", "b", "z"]:
         api("PUT", key_path("orders", key), b"value")
     click(page, "Ranges of orders")
@@ -705,6 +720,8 @@ def groups_the_members_of_a_node_and_counts_their_memory_pool_once(page):
     expect(health).to_contain_text("2 of 3 nodes and 4 of 6 members are up")
     expect(health.get_by_role("listitem")).to_have_text([re.compile("^node-3 is down")])
     expect(page.locator(".figures")).to_contain_text("of 16 MiB")
+    visit(page, "Keyspaces")
+    expect(page.locator("td[data-label='Memory']").first).to_contain_text("Automatic budget")
 
     visit(page, "Nodes")
     table = page.get_by_role("region", name="Nodes", exact=True)

@@ -17,12 +17,41 @@ import {
 } from "./fields.js";
 import { notice, toast } from "./widgets.js";
 
-const MODES = {
-  paxos: "Durable and linearizable. For data that must not be lost.",
+/**
+ * @typedef {object} Purpose
+ * @property {string} title
+ * @property {string} hint
+ * @property {string[]} modes The replication modes that serve it. The first is the default.
+ * @property {"refuse" | "evict"} [whenFull] For the modes that have the setting.
+ */
+
+/** @type {Purpose[]} */
+const PURPOSES = [
+  {
+    title: "Store",
+    hint: "For data that must not be lost. Refuses writes when full.",
+    modes: ["paxos", "raft", "multi-master"],
+    whenFull: "refuse",
+  },
+  {
+    title: "Cache in memory",
+    hint: "For data that fits in memory. Evicts keys when full.",
+    modes: ["primary-replica", "local"],
+  },
+  {
+    title: "Cache on disk",
+    hint: "For a cache that exceeds memory or must survive a crash. Evicts keys when full.",
+    modes: ["paxos", "raft"],
+    whenFull: "evict",
+  },
+];
+/** @type {Record<string, string>} */
+const MODE_HINTS = {
+  paxos: "Linearizable. A write waits for the disks of a majority.",
   raft: "The same guarantees as paxos, with the Raft algorithm.",
-  "primary-replica": "In memory and replicated. For a cache that all nodes share.",
-  "multi-master": "Durable, and writable during a partition. Writes can conflict.",
-  local: "In memory and separate on each node. For values that never change.",
+  "primary-replica": "Replicated. All nodes serve the same keys.",
+  "multi-master": "Writable during a partition. Writes can conflict.",
+  local: "Separate on each node. For values that never change.",
 };
 const EVICTION_HINT =
   "What leaves memory when it is full. In a cache, volatile-* spares the keys without a TTL.";
@@ -47,49 +76,47 @@ const HASH_PARTITIONERS = ["slots", "ring"];
  * @typedef {object} EvictionFields
  * @property {Setting[]} settings
  * @property {HTMLElement} warning Has content while `when_full` is `evict`.
- * @property {(replication: string) => void} setMode Offers the policies of this mode.
+ * @property {(replication: string, whenFull?: string) => void} setMode Offers the policies that
+ *   apply with these two.
  */
 
 export async function createKeyspace() {
   const name = input({ required: true, maxlength: 64, pattern: "[A-Za-z][A-Za-z0-9_\\-]*" });
   const partitioner = select(HASH_PARTITIONERS);
   const rangeOption = h("option", { value: "range" }, "range");
-  let replication = "paxos";
-  const eviction = evictionFields(replication);
+  const { choices, replication, modeField } = purposeFields((mode, whenFull) => {
+    eviction.setMode(mode, whenFull);
+    showSettings();
+  });
+  const eviction = evictionFields(replication.value);
   const all = settings(partitioner, eviction);
-  const [grid, group] = [h("div", { class: "field-grid" }), uniqueId()];
-  const current = () => all.filter((it) => applies(it, replication, partitioner.value));
+  const grid = h("div", { class: "field-grid" });
+  const current = () => all.filter((it) => applies(it, replication.value, partitioner.value));
   const showSettings = () => {
-    if (!usesConsensus(replication)) rangeOption.remove();
+    if (!usesConsensus(replication.value)) rangeOption.remove();
     else if (!rangeOption.parentNode) partitioner.append(rangeOption);
+    // The purpose decides `when_full`.
+    const shown = current().filter((setting) => setting.name !== "when_full");
     replace(
       grid,
-      current().map((setting) => setting.element),
+      shown.map((setting) => setting.element),
     );
   };
   partitioner.onchange = () => {
     showSettings();
     partitioner.focus();
   };
-  const options = Object.entries(MODES).map(([mode, text]) => {
-    const radio = h("input", { type: "radio", name: group, checked: mode === replication });
-    radio.onchange = () => {
-      replication = mode;
-      eviction.setMode(mode);
-      showSettings();
-    };
-    return h("label", {}, radio, h("strong", {}, mode), h("span", { class: "hint" }, text));
-  });
   showSettings();
+  const nameHint = "Up to 64 letters, digits, - and _, starting with a letter.";
   const content = [
-    field("Name", name, "Up to 64 letters, digits, - and _, starting with a letter."),
-    h("fieldset", { class: "choices" }, h("legend", {}, "Replication"), options),
-    grid,
+    choices,
     eviction.warning,
+    h("div", { class: "field-grid" }, field("Name", name, nameHint), modeField),
+    grid,
   ];
   const submit = () =>
     request("POST", "/keyspaces", {
-      json: { name: name.value, replication, ...valuesOf(current()) },
+      json: { name: name.value, replication: replication.value, ...valuesOf(current()) },
     });
   if (
     await formDialog({
@@ -162,6 +189,42 @@ export async function dropKeyspace({ name }) {
   ) {
     toast(`The keyspace \`${name}\` was dropped.`);
   }
+}
+
+/**
+ * Returns the choice of a purpose, and of a replication mode that serves it.
+ * @param {(replication: string, whenFull?: string) => void} onChange
+ */
+function purposeFields(onChange) {
+  let purpose = PURPOSES[0];
+  const replication = select(purpose.modes);
+  const modeHint = h("span", {}, MODE_HINTS[replication.value]);
+  const showMode = () => {
+    replace(modeHint, MODE_HINTS[replication.value]);
+    onChange(replication.value, purpose.whenFull);
+  };
+  replication.onchange = showMode;
+  const group = uniqueId();
+  const options = PURPOSES.map((it) => {
+    const radio = h("input", { type: "radio", name: group, checked: it === purpose });
+    radio.onchange = () => {
+      const mode = it.modes.includes(replication.value) ? replication.value : it.modes[0];
+      purpose = it;
+      replace(
+        replication,
+        it.modes.map((value) => h("option", { value }, value)),
+      );
+      replication.value = mode;
+      showMode();
+    };
+    const hint = h("span", { class: "hint" }, it.hint);
+    return h("label", {}, radio, h("strong", {}, it.title), hint);
+  });
+  return {
+    choices: h("fieldset", { class: "choices" }, h("legend", {}, "Purpose"), options),
+    replication,
+    modeField: field("Replication", replication, modeHint),
+  };
 }
 
 /**
@@ -286,7 +349,8 @@ function evictionFields(replication, keyspace) {
   };
   const showChoice = () => {
     update();
-    warning.scrollIntoView({ block: "nearest" });
+    // For a new keyspace, the warning is at the top, and scrolling there would hide the field.
+    if (keyspace) warning.scrollIntoView({ block: "nearest" });
   };
   whenFull.onchange = showChoice;
   policy.onchange = () => {
@@ -309,8 +373,9 @@ function evictionFields(replication, keyspace) {
       },
     ],
     warning,
-    setMode: (next) => {
-      mode = next;
+    setMode: (nextMode, nextWhenFull = "refuse") => {
+      mode = nextMode;
+      whenFull.value = nextWhenFull;
       update();
     },
   };
@@ -331,7 +396,7 @@ function evictionNotice(policy) {
     "warn",
     h("strong", {}, "This keyspace will delete keys. "),
     `Once a replica's disk or memory is about three quarters full, it deletes ${victims}. `,
-    "Use evict only for data that you can load again.",
+    "Use it only for data that you can load again.",
   );
 }
 
