@@ -8,8 +8,8 @@ use super::CachesArguments;
 use super::memory::Cache;
 use crate::console::say;
 use crate::error::BenchError;
+use crate::hit_ratio;
 use crate::trace::{self, Asked};
-use crate::{hit_ratio, workload};
 
 pub(super) fn run(arguments: &CachesArguments) -> Result<(), BenchError> {
     let Some((format, file)) = &arguments.trace else {

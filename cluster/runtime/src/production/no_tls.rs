@@ -1,5 +1,6 @@
 //! The streams of `tls::stream` without the feature `tls`. They have no values.
 
+use std::convert::Infallible;
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -8,39 +9,46 @@ use bytes::BytesMut;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 #[derive(Debug)]
-pub(crate) enum TlsStream {}
+pub(crate) struct TlsStream(Infallible);
 
-pub(crate) type TlsReader = TlsStream;
-pub(crate) type TlsWriter = TlsStream;
+#[derive(Debug)]
+pub(crate) struct TlsReader(Infallible);
+
+#[derive(Debug)]
+pub(crate) struct TlsWriter(Infallible);
 
 impl TlsStream {
     pub(crate) fn socket(&self) -> &tokio::net::TcpStream {
-        match *self {}
+        match self.0 {}
     }
 
     pub(crate) fn into_split(self) -> (TlsReader, TlsWriter) {
-        match self {}
+        match self.0 {}
     }
+}
 
+impl TlsReader {
     pub(crate) async fn read(&self, _: &mut BytesMut) -> io::Result<usize> {
-        match *self {}
+        match self.0 {}
     }
+}
 
+impl TlsWriter {
     pub(crate) fn poll_write_rest(
         &self,
         _: &mut Context<'_>,
         _: &[u8],
         _: &mut usize,
     ) -> Poll<io::Result<()>> {
-        match *self {}
+        match self.0 {}
     }
 
     pub(crate) fn write_now(&self, _: &[u8], _: &mut usize) -> io::Result<()> {
-        match *self {}
+        match self.0 {}
     }
 
     pub(crate) fn shutdown(&self) -> io::Result<()> {
-        match *self {}
+        match self.0 {}
     }
 }
 
@@ -50,20 +58,20 @@ impl AsyncRead for TlsStream {
         _: &mut Context<'_>,
         _: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        match *self {}
+        match self.0 {}
     }
 }
 
 impl AsyncWrite for TlsStream {
     fn poll_write(self: Pin<&mut Self>, _: &mut Context<'_>, _: &[u8]) -> Poll<io::Result<usize>> {
-        match *self {}
+        match self.0 {}
     }
 
     fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match *self {}
+        match self.0 {}
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match *self {}
+        match self.0 {}
     }
 }

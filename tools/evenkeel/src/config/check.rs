@@ -6,9 +6,9 @@ use evenkeel_node::command::REPLY_SIZE_MAX;
 use evenkeel_node::config::{Endpoint, NODE_COUNT_MAX, SHARD_COUNT_MAX};
 
 use super::{
-    CACHE_DISK_SIZE_MAX, Cluster, Config, ConfigError, DISK_SIZE_MIN, Keyspace, Keyspaces,
-    MEMORY_SIZE_MIN, Member, NAME_SIZE_MAX, SCRUB_HOURS_MAX, SHUTDOWN_DELAY_MS_MAX,
-    SHUTDOWN_TIMEOUT_MS_MAX, STALENESS_MS_MAX, WhenFull, auth, ensure, memory, tls, value,
+    ByteSize, CACHE_DISK_SIZE_MAX, Cluster, Config, ConfigError, DISK_SIZE_MIN, Keyspace,
+    Keyspaces, MEMORY_SIZE_MIN, Member, NAME_SIZE_MAX, SCRUB_HOURS_MAX, SHUTDOWN_DELAY_MS_MAX,
+    SHUTDOWN_TIMEOUT_MS_MAX, STALENESS_MS_MAX, WhenFull, auth, ensure, memory, tls,
 };
 
 impl Config {

@@ -65,7 +65,7 @@ struct LastPayload(Vec<u8>);
 
 impl Replay for LastPayload {
     fn record(&mut self, record: &Record<'_>, _: evenkeel_engine::Location) {
-        self.0.path() = record.payload.to_vec();
+        self.0 = record.payload.to_vec();
     }
 }
 

@@ -80,7 +80,7 @@ fn a_new_key_file_is_private_and_never_overwritten() {
     let again = create(&path, &[7; KEY_SIZE]).unwrap_err().to_string();
     assert!(again.contains("Choose another name"), "{again}");
     assert_eq!(read(&path).unwrap(), created);
-    assert!(read(&temp.0.path()).unwrap_err().to_string().contains("is not a regular file"));
+    assert!(read(temp.0.path()).unwrap_err().to_string().contains("is not a regular file"));
 }
 
 #[test]
