@@ -107,6 +107,16 @@ fn modules_import_only_lower_modules() {
     assert!(violations.is_empty(), "{violations:#?}");
 }
 
+#[test]
+fn the_page_lists_the_modules_of_the_node_in_their_order() {
+    let page = fs::read_to_string(root().join("ARCHITECTURE.md")).unwrap();
+    let rows = page.lines().skip_while(|line| !line.starts_with("| `server` |"));
+    let listed = Vec::from_iter(rows.map_while(|row| row.strip_prefix("| `")?.split('`').next()));
+    let enforced = NODE_MODULES.split(' ').filter(|module| listed.contains(module));
+    assert_eq!(listed, Vec::from_iter(enforced));
+    assert_eq!(listed.last(), Some(&"diagnostics"));
+}
+
 /// Outside `server` nothing may name `Node`, so there is no `impl Node` and no function that takes
 /// the whole node.
 #[test]
