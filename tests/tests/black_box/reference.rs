@@ -141,8 +141,9 @@ fn append_subcommands(
     connection_options: &str,
     page: &mut String,
 ) {
-    let list = help.lines().skip_while(|line| *line != "Commands:").skip(1);
-    let entries = list.take_while(|line| !line.is_empty()).filter(|line| !line.starts_with("   "));
+    let sections = help.split("\n\n").filter_map(|section| section.split_once(":\n"));
+    let lists = sections.filter(|(title, _)| title.to_lowercase().ends_with("commands"));
+    let entries = lists.flat_map(|(_, list)| list.lines()).filter(|line| !line.starts_with("   "));
     for name in entries.filter_map(|line| line.split_whitespace().next()) {
         if name != "help" {
             append_help(&[subcommand, &[name]].concat(), connection_options, page);

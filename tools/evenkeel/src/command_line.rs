@@ -11,10 +11,11 @@ use crate::cluster::arguments::ClusterCommand;
 use crate::snapshot::arguments::SnapshotCommand;
 
 pub(crate) mod completions;
+pub(crate) mod overview;
 
 /// A distributed cache and storage engine that speaks the Redis protocol.
 #[derive(Debug, Parser)]
-#[command(name = "evenkeel", version, max_term_width = 100, after_help = EXIT_CODES)]
+#[command(name = "evenkeel", version, term_width = 100, after_help = EXIT_CODES)]
 pub(crate) struct Arguments {
     #[command(subcommand)]
     pub command: Command,
@@ -59,7 +60,7 @@ pub(crate) enum Command {
     #[command(subcommand)]
     Auth(crate::auth::AuthCommand),
     /// Create, verify or restore a backup of the Paxos, Raft and multi-master keyspaces.
-    #[command(subcommand)]
+    #[command(subcommand, visible_alias = "backup")]
     Snapshot(SnapshotCommand),
     /// Write the keys in a stopped node's data directory into a backup, even if its log is corrupt
     /// or the other nodes are lost.
@@ -74,7 +75,7 @@ pub(crate) enum Command {
     /// Describe the contents of a data directory without modifying it.
     Inspect(InspectArguments),
     /// Create, identify or rotate the root keys that encrypt data directories and backups.
-    #[command(subcommand)]
+    #[command(subcommand, visible_alias = "root-key")]
     Key(KeyCommand),
     /// Create a CA and the TLS certificates of nodes and clients, or show a certificate.
     #[command(subcommand)]

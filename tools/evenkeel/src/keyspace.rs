@@ -24,6 +24,14 @@ use crate::output::{Output, print_notice, show, write_table};
 
 mod ranges;
 
+const CREATE_HELP: &str = "\
+Examples:
+  A store            evenkeel keyspace create orders --replication raft
+  A cache in memory  evenkeel keyspace create sessions --replication primary-replica
+  A cache on disk    evenkeel keyspace create pages --replication paxos --when-full evict
+
+In an upgraded cluster, the first new keyspace rules out a return to the old release.";
+
 #[derive(Debug, Subcommand)]
 pub(crate) enum KeyspaceCommand {
     /// List the keyspaces with their settings.
@@ -38,8 +46,8 @@ pub(crate) enum KeyspaceCommand {
         #[command(flatten)]
         target: KeyspaceAdminTarget,
     },
-    /// Create a keyspace. In an upgraded cluster, the first one rules out a return to the old
-    /// release.
+    /// Create a keyspace.
+    #[command(after_help = CREATE_HELP)]
     Create {
         /// Name of the keyspace: up to 64 letters, digits, `-` and `_`, starting with a letter.
         #[arg(value_parser = name)]

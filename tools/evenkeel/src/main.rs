@@ -5,7 +5,7 @@
 
 use std::process::ExitCode;
 
-use clap::Parser;
+use clap::FromArgMatches;
 use evenkeel_bench::{BenchError, Benchmark};
 
 use crate::arguments::ConfigCommand;
@@ -59,7 +59,8 @@ Run it from a clone of the repository:
   cargo sim --help          show all options";
 
 fn main() -> ExitCode {
-    let arguments = Arguments::parse();
+    let matches = command_line::overview::command().get_matches();
+    let arguments = Arguments::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     match run(&arguments.command) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {

@@ -433,9 +433,11 @@ fn summary(status: &ClusterStatus) -> String {
         let led = nodes.iter().filter_map(|node| Some(node.details.as_ref()?.shards_led));
         (*shard_count, " in `default`", led.sum())
     };
+    let node_count =
+        |count| if count == 1 { "1 node".to_owned() } else { format!("{count} nodes") };
     let size = match servers::group(nodes).len() {
-        count if count == nodes.len() => format!("{count} nodes"),
-        count => format!("{count} nodes with {} members", nodes.len()),
+        count if count == nodes.len() => node_count(count),
+        count => format!("{} with {} members", node_count(count), nodes.len()),
     };
     format!(
         "{size}, {total} shards{scope}, {} with a leader, map epoch {map_epoch}\n\n",
@@ -489,11 +491,13 @@ fn write_keyspaces(text: &mut String, status: &ClusterStatus) {
         "purpose",
     ];
     let mut table = vec![titles.map(str::to_owned)];
+    let mut omitted_shard_count = 0;
     for keyspace in &status.keyspaces {
         let nodes = status.nodes.iter().filter_map(|node| node.details.as_ref());
         let usage = nodes.flat_map(|node| &node.keyspaces).filter(|it| it.name == keyspace.name);
         let is_unused = keyspace.is_database() && usage.clone().all(|it| it.keys == 0);
         if is_unused && !keyspace.differs_from_first_database(&status.keyspaces) {
+            omitted_shard_count += u64::from(keyspace.shards);
             continue;
         }
         let with_leader = match keyspace.is(Mode::MultiMaster) {
@@ -512,7 +516,13 @@ fn write_keyspaces(text: &mut String, status: &ClusterStatus) {
             keyspace.purpose().to_owned(),
         ]);
     }
+
     write_table(text, &table);
+    if omitted_shard_count != 0 {
+        text.push_str(&format!(
+            "Empty Redis databases have another {omitted_shard_count} shards.\n"
+        ));
+    }
     text.push('\n');
 }
 

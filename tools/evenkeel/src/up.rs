@@ -390,8 +390,8 @@ async fn until_ready(plans: &[NodePlan], nodes: &mut [NodeProcess]) -> Result<Re
     }
 }
 
-/// Checks that a node is ready: it must count the keys of all shards, and write and read a probe
-/// key.
+/// Checks that a node is ready: it must count the keys of all shards, and write and delete a probe
+/// key. A read of that key would count as a cache hit.
 async fn probe(plan: &NodePlan) -> Result<(), Failure> {
     let mut connection = plan.connect().await?;
     connection.select(KEYSPACE_DEFAULT).await?;
@@ -404,7 +404,6 @@ async fn probe(plan: &NodePlan) -> Result<(), Failure> {
         let is_full = failure.kind.is_some_and(ErrorKind::is_out_of_capacity);
         return if is_full { Ok(()) } else { Err(failure) };
     }
-    connection.call(&[b"GET", key.as_bytes()]).await?;
     connection.call(&[b"DEL", key.as_bytes()]).await?;
     Ok(())
 }
