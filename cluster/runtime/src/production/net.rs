@@ -132,6 +132,7 @@ pub(super) fn bind_socket(address: SocketAddr) -> io::Result<Socket> {
 #[derive(Debug)]
 enum Transport<P, T, H, Q> {
     Plain(P),
+    #[cfg_attr(not(feature = "tls"), expect(dead_code, reason = "no handshake makes one"))]
     Tls(T),
     /// An I/O thread has the socket.
     Piped(H),
