@@ -7,7 +7,8 @@ use evenkeel_engine::version::{Dot, VersionSet, VersionVector};
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|input: &[u8]| {
-    let (none, mut own) = (VersionVector::default(), VersionSet::default());
+    let none = VersionVector::default();
+    let mut own = VersionSet::default();
     if let Some(set) = VersionSet::decode(input.to_vec().into(), &none) {
         assert_eq!(VersionSet::decode(set.encode(&none).into(), &none).as_ref(), Some(&set));
         set.ends_at_ms();

@@ -27,9 +27,9 @@ use crate::security::{FirewallOptions, SecurityOptions};
 pub use crate::sentinel::is_service_name;
 use crate::service::Service;
 use crate::session::InitialKeyspace;
-use crate::shared::{Shared, master_watcher};
 #[doc(hidden)]
-pub use crate::siblings::Siblings;
+pub use crate::shared::siblings::Siblings;
+use crate::shared::{Shared, master_watcher};
 use crate::{connection, listener, thrift};
 
 pub(crate) mod credentials;

@@ -45,7 +45,6 @@ pub mod service;
 mod session;
 mod settings;
 mod shared;
-mod siblings;
 mod slowlog;
 mod stopwatch;
 pub mod telemetry;

@@ -12,6 +12,7 @@ use evenkeel_wire::reply::Protocol;
 use evenkeel_wire::table::{NameTable, Spec};
 
 use self::push::PushState;
+use self::siblings::Siblings;
 use self::traffic::TrafficState;
 use crate::clients::{Client, Clients, CloseReason};
 use crate::limits::Limits;
@@ -29,12 +30,12 @@ use crate::sentinel::Sentinel;
 use crate::service::Service;
 use crate::session::InitialKeyspace;
 use crate::settings::{self, Environment, Settings};
-use crate::siblings::Siblings;
 use crate::slowlog::{SlowCommand, SlowLog};
 use crate::topology::{Cache, View};
 
 pub(crate) mod master_watcher;
 pub(crate) mod push;
+pub(crate) mod siblings;
 pub(crate) mod traffic;
 
 /// The service, settings, metrics and client registry of a gateway.

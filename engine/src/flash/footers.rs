@@ -120,12 +120,16 @@ mod tests {
         /// adjacent or not.
         #[test]
         fn footers_round_trip(items: Vec<(u64, bool, Option<u8>)>) {
-            let (mut footers, mut all, mut page) = (Footers::default(), Vec::new(), 1);
+            let mut footers = Footers::default();
+            let mut all = Vec::new();
+            let mut page = 1;
             for (fingerprint, is_apart, more) in items {
                 let more = more.map_or(0, |more| u32::from(more % 40));
                 page += u32::from(is_apart);
-                let (fingerprint, span) = (Fingerprint::from_number(fingerprint), Span::of(1 + more as usize));
-                let (footer, before) = (Footer { fingerprint, page, span }, footers.bit_count);
+                let fingerprint = Fingerprint::from_number(fingerprint);
+                let span = Span::of(1 + more as usize);
+                let footer = Footer { fingerprint, page, span };
+                let before = footers.bit_count;
                 footers.push(footer);
                 all.push(footer);
                 prop_assert!(footers.bit_count <= before + BITS_MAX);

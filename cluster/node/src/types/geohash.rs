@@ -136,7 +136,8 @@ mod tests {
         fn a_cover_has_the_points_on_the_edge(
             longitude in -180.0..180.0, latitude in -85.0..85.0, east in -180.0..180.0, north in -170.0..170.0, zoom in 0..24,
         ) {
-            let (centre, scale) = (Point { longitude, latitude }, 0.5_f64.powi(zoom));
+            let centre = Point { longitude, latitude };
+            let scale = 0.5_f64.powi(zoom);
             let longitude = f64::rem_euclid(longitude + 180.0 + east * scale, 360.0) - 180.0;
             let score = Point { longitude, latitude: f64::clamp(latitude + north * scale, -85.05, 85.05) }.score();
             let point = Point::of_score(score);

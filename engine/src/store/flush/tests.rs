@@ -52,7 +52,8 @@ fn any_step() -> impl Strategy<Value = Step> {
 proptest! {
     #[test]
     fn flushed_keys_are_invisible_and_freed(steps in prop::collection::vec(any_step(), 0..150)) {
-        let (mut store, mut model) = (new(u64::MAX, Eviction::S3Fifo), BTreeMap::new());
+        let mut store = new(u64::MAX, Eviction::S3Fifo);
+        let mut model = BTreeMap::new();
         let mut expired_count = 0;
         for step in steps {
             match step {

@@ -77,7 +77,8 @@ fn slice(bound: &Bound<Vec<u8>>) -> Bound<&[u8]> {
 proptest! {
     #[test]
     fn the_ordered_index_matches_a_sorted_set(steps in prop::collection::vec(any_step(), 0..1500)) {
-        let (mut ordered_index, mut model) = (OrderedIndex::default(), BTreeSet::new());
+        let mut ordered_index = OrderedIndex::default();
+        let mut model = BTreeSet::new();
         for (index, step) in steps.into_iter().enumerate() {
             match step {
                 Step::Toggle(key) if model.remove(&key) => ordered_index.remove(&key),

@@ -212,7 +212,8 @@ proptest! {
         mask in prop_oneof![Just(0), Just(3 << 62), Just(u64::MAX)],
         steps in prop::collection::vec(any_step(), 0..400),
     ) {
-        let (mut store, mut pages) = (new(mask), Pages::default());
+        let mut store = new(mask);
+        let mut pages = Pages::default();
         for (number, (name, what)) in (1..).zip(steps) {
             step(&mut store, &mut pages, number, &[name % 40, b'k'], what);
         }

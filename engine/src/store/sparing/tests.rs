@@ -95,7 +95,8 @@ proptest! {
     fn no_change_of_the_policy_loses_a_spared_key(
         steps in vec((0..200_u32, prop_oneof![9 => 0..900_usize, 1 => 9_000..12_000_usize], any::<bool>(), 0..400_usize), 600)
     ) {
-        let (mut store, mut kept) = (store("volatile-lru", BUDGET / 4), BTreeMap::new());
+        let mut store = store("volatile-lru", BUDGET / 4);
+        let mut kept = BTreeMap::new();
         for (number, size, has_ttl, choice) in steps {
             if let Some(policy) = EvictionPolicy::all().nth(choice) {
                 let len = store.len();

@@ -160,7 +160,8 @@ proptest! {
     fn a_remove_undoes_exactly_the_writes_that_it_has_seen(kind in kinds(), steps in steps()) {
         for (_, Copy { set, history }) in run(kind, &steps) {
             for name in 0..if kind == Kind::String { 1 } else { NAME_COUNT } {
-                let (mut value, mut sum) = (None, None::<i128>);
+                let mut value = None;
+                let mut sum = None::<i128>;
                 for (ms, (written, change)) in &history.writes {
                     match change {
                         _ if *written != name || history.undone.contains(ms) => (),
@@ -190,7 +191,8 @@ proptest! {
             let delta = Delta::decode(after.delta_since(before).encode().into()).unwrap();
             prop_assert!(before.accepts(&delta));
             for receiver in [before, &states[pick % states.len()].1.set] {
-                let (mut received, whole) = (receiver.clone(), merged(receiver, after));
+                let mut received = receiver.clone();
+                let whole = merged(receiver, after);
                 if received.accepts(&delta) {
                     received.merge_delta(&delta);
                     prop_assert_eq!(received.siblings(), whole.siblings());
@@ -204,7 +206,8 @@ proptest! {
 
     #[test]
     fn a_set_survives_its_encodings(kind in kinds(), steps in steps()) {
-        let (set, none) = (run(kind, &steps).pop().unwrap().1.set, VersionVector::default());
+        let set = run(kind, &steps).pop().unwrap().1.set;
+        let none = VersionVector::default();
         let decode = |set: &VersionSet| VersionSet::decode(set.encode(&none).into(), &none).unwrap();
         prop_assert_eq!(&decode(&set), &set);
         prop_assert_eq!(decode(&set.abridged()).current(0), set.current(0));

@@ -78,7 +78,8 @@ fn reference_match(pattern: &[u8], text: &[u8]) -> bool {
 proptest! {
     #[test]
     fn matcher_agrees_with_reference(pattern in r"[ab*?\[\]\\^-]{0,8}", text in "[ab]{0,8}") {
-        let (pattern, text) = (pattern.as_bytes(), text.as_bytes());
+        let pattern = pattern.as_bytes();
+        let text = text.as_bytes();
         prop_assert_eq!(matches(pattern, text), reference_match(pattern, text));
     }
 

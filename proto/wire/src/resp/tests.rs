@@ -152,7 +152,8 @@ proptest! {
         }
         let mut parser = Parser::default();
         let mut read: Vec<Vec<Vec<u8>>> = vec![];
-        let (mut start, mut end) = (0, 0);
+        let mut start = 0;
+        let mut end = 0;
         for read_size in read_sizes.iter().cycle() {
             match parser.parse(&sent[start..end], &Limits::DEFAULT) {
                 Parse::Command { arguments, consumed } => {

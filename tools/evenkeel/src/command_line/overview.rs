@@ -6,7 +6,7 @@ use super::Arguments;
 
 const GROUPS: [(&str, &[&str]); 6] = [
     ("Run", &["up", "serve", "config"]),
-    ("Keys", &["get", "set", "del", "ttl", "scan", "hot-keys", "keyspace"]),
+    ("Data", &["get", "set", "del", "ttl", "scan", "hot-keys", "keyspace"]),
     ("Cluster", &["status", "health", "cluster", "repair", "scrub", "inspect"]),
     ("Backup", &["snapshot", "export", "import"]),
     ("Security", &["auth", "certs", "key"]),

@@ -68,6 +68,7 @@ fn the_identity_is_read_from_the_intact_superblock_copy() {
         failure.contains("no copy of its superblock can be read (damaged; damaged)"),
         "{failure}"
     );
+    drop(temp);
     assert_eq!(found().unwrap(), None);
 }
 

@@ -57,7 +57,8 @@ proptest! {
         (reverse, with_values) in any::<(bool, bool)>(),
     ) {
         let store = store(&keys);
-        let (mut min, mut max) = (slice(&min), slice(&max));
+        let mut min = slice(&min);
+        let mut max = slice(&max);
         let in_range = keys.iter().filter(|key| RangeBounds::<[u8]>::contains(&(min, max), key.as_bytes()));
         let mut expected: Vec<&String> = in_range.collect();
         if reverse {
