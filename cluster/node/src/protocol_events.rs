@@ -78,7 +78,7 @@ pub enum ProtocolEvent<'a> {
     /// Whether the node now has a subscriber to the changes of keys.
     Subscribed(bool),
     /// From now on, the node may miss the changes in these hash slots.
-    SlotsUncovered(&'a crate::pubsub::SlotSet),
+    SlotsUncovered(&'a crate::encoding::slot_set::SlotSet),
     /// The node checks whether its peers still report changes, as it does five times a second.
     ChangesAwaited,
     /// The node tells its clients of changes in the keyspace with this number.

@@ -10,5 +10,6 @@ pub(crate) mod entry;
 mod reader;
 pub(crate) mod refusal;
 pub(crate) mod reply;
+pub(crate) mod slot_set;
 #[doc(hidden)]
 pub mod transaction;

@@ -11,10 +11,10 @@ use evenkeel_core::probes::Probe;
 use evenkeel_wire::peer::pubsub::{Change, Frame, Position};
 
 use super::Broker;
-use super::quiet_slots::has_slot;
 use crate::api::KEYSPACE_DEFAULT;
 use crate::context::{DEFAULT_ID, shard_of};
 use crate::diagnostics::buggify::batch_limit;
+use crate::encoding::slot_set::has_slot;
 use crate::evaluation::events::Event;
 use crate::placement::Route;
 

@@ -26,8 +26,6 @@ pub use self::blocked::Waiter;
 pub(crate) use self::changes::ChangeFeed;
 pub use self::order::Ticket;
 use self::quiet_slots::QuietSlots;
-#[doc(hidden)]
-pub use self::quiet_slots::SlotSet;
 use self::stream::{PING_INTERVAL_US, SILENCE_US_MAX, Stream};
 use self::table::{NAME_OVERHEAD, Table};
 #[doc(hidden)]
@@ -38,6 +36,8 @@ use crate::config::ClusterMode;
 use crate::context::{Feature, NodeContext, now};
 use crate::diagnostics::buggify::batch_limit;
 use crate::diagnostics::counters::count;
+#[doc(hidden)]
+pub use crate::encoding::slot_set::SlotSet;
 use crate::placement::Placement;
 use crate::protocol_events::ProtocolEvent;
 use crate::transport::Peers;

@@ -16,17 +16,13 @@ use evenkeel_wire::peer::pubsub::{Change, Kind};
 use super::Broker;
 use crate::context::{Feature, now};
 use crate::diagnostics::buggify::batch_limit;
+use crate::encoding::slot_set::SlotSet;
 use crate::protocol_events::ProtocolEvent;
 
 /// The slots are reviewed after this many changes in open slots that no client has read lately.
 const UNUSED_CHANGE_COUNT_MAX: usize = 4_096;
 /// Opened slots are announced at most this often, because each peer gets the whole set.
 const ANNOUNCEMENT_PAUSE_US: u64 = 5_000;
-
-/// A set of hash slots. On the wire it has one bit for each, or no bytes if it is empty.
-#[doc(hidden)]
-#[derive(Debug, Clone, Default, PartialEq, Eq, evenkeel_derive::Tables)]
-pub struct SlotSet(Vec<u8>);
 
 #[derive(Default, evenkeel_derive::Tables)]
 pub(super) struct QuietSlots {
@@ -50,28 +46,6 @@ struct State {
     announced_us: u64,
     /// `uncovered` is larger than `quiet`.
     is_opening: bool,
-}
-
-impl SlotSet {
-    pub fn contains(&self, slot: u16) -> bool {
-        has_slot(&self.0, slot)
-    }
-
-    pub fn insert(&mut self, slot: u16) {
-        self.0.resize(usize::from(SLOT_COUNT / 8), 0);
-        self.0[usize::from(slot / 8)] |= 1 << (slot % 8);
-    }
-
-    fn remove(&mut self, slot: u16) {
-        if let Some(byte) = self.0.get_mut(usize::from(slot / 8)) {
-            *byte &= !(1 << (slot % 8));
-        }
-    }
-}
-
-/// Returns whether an encoded `SlotSet` has a slot.
-pub(super) fn has_slot(encoded: &[u8], slot: u16) -> bool {
-    encoded.get(usize::from(slot / 8)).is_some_and(|byte| byte & 1 << (slot % 8) != 0)
 }
 
 #[doc(hidden)]
@@ -201,8 +175,8 @@ impl Broker {
         }
 
         // The subscription replaces the one before it.
-        let amount = i64::from(!state.quiet.0.is_empty());
-        self.change_table(Kind::QuietSlots, &[&state.quiet.0], amount);
+        let amount = i64::from(!state.quiet.encoded().is_empty());
+        self.change_table(Kind::QuietSlots, &[state.quiet.encoded()], amount);
         state.version = Some(self.table_version.get());
         state.announced_us = now().0;
     }
