@@ -119,14 +119,11 @@ impl Step<'_> {
         let b = name(to);
         let [debit, credit] = [VERSION - operand as i64, VERSION + operand as i64];
         let all = Vec::from_iter(first..first + ACCOUNT_COUNT);
+
         match verb {
             "multi" => {
-                self.run(
-                    &format!("MULTI\nINCRBY {a} {debit}\nINCRBY {b} {credit}\nEXEC"),
-                    &[],
-                    &[from, to],
-                )
-                .await?
+                let lines = format!("MULTI\nINCRBY {a} {debit}\nINCRBY {b} {credit}\nEXEC");
+                self.run(&lines, &[], &[from, to]).await?
             }
             "script" => {
                 let calls = format!(
