@@ -43,6 +43,7 @@ impl Config {
     fn check_numbers(&self) -> Result<(), ConfigError> {
         let Cluster { id, shards, request_timeout_ms, replica_staleness_ms_max, .. } =
             &self.cluster;
+
         let delay_ms = self.node.shutdown_delay_ms;
         ensure(delay_ms <= SHUTDOWN_DELAY_MS_MAX, || {
             format!("`node.shutdown_delay_ms` is {delay_ms}, must be 0 to {SHUTDOWN_DELAY_MS_MAX}")
@@ -53,6 +54,7 @@ impl Config {
                 "`node.shutdown_timeout_ms` is {timeout_ms}, must be 1 to {SHUTDOWN_TIMEOUT_MS_MAX}"
             )
         })?;
+
         ensure(1 <= *id, || "`cluster.id` is 0, must be at least 1".to_owned())?;
         ensure((1..=SHARD_COUNT_MAX).contains(shards), || {
             format!("`cluster.shards` is {shards}, must be 1 to {SHARD_COUNT_MAX}")
@@ -70,6 +72,7 @@ impl Config {
                  {STALENESS_MS_MAX}"
             )
         })?;
+
         let Keyspaces { default, cache, .. } = &self.keyspaces;
         let keyspaces = [
             ("default", default.memory_max, default.ttl_jitter_percent),
@@ -93,6 +96,7 @@ impl Config {
                 CACHE_DISK_SIZE_MAX >> 30
             )
         })?;
+
         let ByteSize(disk) = self.storage.disk_bytes_max;
         ensure(disk == 0 || DISK_SIZE_MIN <= disk, || {
             format!(
@@ -106,6 +110,7 @@ impl Config {
                 "`storage.scrub_interval_hours` is {hours}, must be 0 (manual scrubs only) to {SCRUB_HOURS_MAX}"
             )
         })?;
+
         self.check_limits()
     }
 
