@@ -87,13 +87,12 @@ function keyspaceTable(keyspaces, refresh) {
     keyspaces,
     [
       { title: "Name", cell: nameCell },
-      { title: "Purpose", kind: "nowrap", cell: purpose },
+      { title: "Purpose", kind: "nowrap", cell: purposeCell },
       { title: "Replication", cell: replicationCell },
       { title: "Replicas", kind: "number", cell: (it) => (it.shards ? String(it.replicas) : NONE) },
       { title: "Shards", kind: "number", cell: shardsCell },
       { title: "Keys", kind: "number", cell: (it) => integer(it.node_keys) },
       { title: "Memory", cell: memory },
-      { title: "Eviction", kind: "nowrap", cell: (it) => it.eviction },
       {
         title: "Default TTL",
         kind: "nowrap",
@@ -142,9 +141,13 @@ function nameCell({ name, number, redis_database: isDatabase }) {
 }
 
 /** @param {Keyspace} keyspace */
-function purpose({ replication, when_full: whenFull }) {
-  if (replication === "primary-replica" || replication === "local") return "Cache in memory";
-  return whenFull === "evict" ? "Cache on disk" : "Store";
+function purposeCell({ replication, when_full: whenFull, eviction }) {
+  const isInMemory = replication === "primary-replica" || replication === "local";
+  if (!isInMemory && whenFull !== "evict") return "Store";
+  return [
+    isInMemory ? "Cache in memory" : "Cache on disk",
+    h("div", { class: "muted detail" }, `Eviction: ${eviction}`),
+  ];
 }
 
 /** @param {Keyspace} keyspace */
