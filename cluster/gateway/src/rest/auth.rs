@@ -18,7 +18,7 @@ use crate::security::roles::Grant;
 #[derive(Deserialize, IntoParams)]
 #[into_params(parameter_in = Path)]
 struct NamePath {
-    /// 1 to 64 letters, digits, `-`, `_`, `.` or `@`, starting with a letter or a digit.
+    /// 1 to 64 letters, digits, `-`, `_`, `.`, `@`, `:` or `/`, starting with a letter or a digit.
     #[param(example = "shop")]
     name: String,
 }

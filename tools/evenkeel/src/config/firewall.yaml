@@ -36,8 +36,8 @@ firewall:
   user_connection_count_max: 0
   # Maximum number of requests per second of one user.
   user_request_rate_max: 0
-  # Maximum number of failed logins per minute from one address. Beyond it, only credentials that
-  # have already worked from that address are checked.
+  # Maximum number of failed logins per minute from one address. Beyond it, only API keys, tokens
+  # and credentials that have already worked from that address are checked.
   login_failure_rate_max: 20
   # Commands that nobody may run, for example [FLUSHALL, KEYS, CONFIG SET]. This also turns off the
   # equivalent operations of REST, gRPC and Thrift.
