@@ -37,7 +37,7 @@ fn peek_key(buffer: &[u8]) -> Option<(&[u8], usize)> {
 }
 
 /// Parses a length line that starts with `marker`. Returns the length and the line's end offset.
-#[inline]
+#[inline(always)]
 fn header(buffer: &[u8], start: usize, marker: u8) -> Option<(usize, usize)> {
     if *buffer.get(start)? != marker {
         return None;

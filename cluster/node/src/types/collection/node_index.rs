@@ -222,23 +222,24 @@ impl NewIndex {
         if PlantedBug::IndexKeepsRanks.is_planted() {
             growth = 0;
         }
-        if growth == 0
-            && added.len() == span.len()
-            && let Some(target) =
-                self.bytes[HEAD_SIZE + self.points_size..].get_mut(..moved.len() * SIZE)
-        {
-            target.copy_from_slice(moved.as_flattened());
-            self.points_size += target.len();
-            return Some(());
+        self.extend(moved, added.len().wrapping_sub(span.len()) as u16, growth as u32);
+        Some(())
+    }
+
+    /// Appends points, with wrapping additions to their offsets and ranks. Like `push`, it leaves out the last ones.
+    #[inline(always)]
+    fn extend<const SIZE: usize>(&mut self, points: &[[u8; SIZE]], shift: u16, growth: u32) {
+        let free = self.bytes[HEAD_SIZE + self.points_size..].as_chunks_mut::<SIZE>().0;
+        let count = points.len().min(free.len());
+        self.points_size += count * SIZE;
+        if shift == 0 && growth == 0 {
+            return free[..count].copy_from_slice(&points[..count]);
         }
 
-        for Point { offset, rank } in moved.iter().map(Point::decode) {
-            self.push::<SIZE>(Point {
-                offset: move_offset(offset),
-                rank: rank.wrapping_add(growth),
-            });
+        for (target, point) in free.iter_mut().zip(points) {
+            let Point { offset, rank } = Point::decode(point);
+            encode((offset as u16).wrapping_add(shift), (rank as u32).wrapping_add(growth), target);
         }
-        Some(())
     }
 
     /// An index is valid without its last points, so those that do not fit are left out.
@@ -246,11 +247,16 @@ impl NewIndex {
     fn push<const SIZE: usize>(&mut self, point: Point) {
         let free = &mut self.bytes[HEAD_SIZE + self.points_size..];
         if let Some(target) = free.first_chunk_mut::<SIZE>() {
-            target[..2].copy_from_slice(&(point.offset as u16).to_le_bytes());
-            target[2..].copy_from_slice(&(point.rank as u32).to_le_bytes()[..SIZE - 2]);
+            encode(point.offset as u16, point.rank as u32, target);
             self.points_size += SIZE;
         }
     }
+}
+
+#[inline(always)]
+fn encode<const SIZE: usize>(offset: u16, rank: u32, point: &mut [u8; SIZE]) {
+    point[..2].copy_from_slice(&offset.to_le_bytes());
+    point[2..].copy_from_slice(&rank.to_le_bytes()[..SIZE - 2]);
 }
 
 #[inline]

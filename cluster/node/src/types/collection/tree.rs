@@ -81,8 +81,7 @@ impl<'v> Tree<'v> {
         key: Key<'_, N>,
     ) -> Result<(usize, Option<&[u8]>)> {
         if let Some(stored) = self.as_stored(chunks) {
-            let is_reached = key.reaches();
-            let found = stored.find_leaf(chunks, |_, subtree| is_reached(subtree))?;
+            let found = stored.find_leaf(chunks, by_key(key.reaches()))?;
             let (rank, value) = leaf::find(found.node, found.len, &key)?;
             return Ok((found.first_rank + rank, value));
         }
@@ -135,9 +134,8 @@ impl<'v> Tree<'v> {
             && keys.len() <= 2
             && let Some(stored) = self.as_stored_for_change(chunks)
         {
-            let is_reached = first.reaches();
             let mut pending = Box::<LeafChange<'v>>::default();
-            stored.find_path(chunks, &mut pending.path, |_, subtree| is_reached(subtree))?;
+            stored.find_path(chunks, &mut pending.path, by_key(first.reaches()))?;
             if keys.len() == 1 || !pending.path.next_subtree().is_some_and(last.reaches()) {
                 let found = &pending.path.leaf;
                 let edited = leaf::edit(found.node, found.len, keys, editor)?;
@@ -308,4 +306,11 @@ impl<'v> Tree<'v> {
         }
         walk.finish(result)
     }
+}
+
+/// Adapts a test of keys to a search that also passes ranks. As a plain closure it would be called for each step.
+#[inline(always)]
+fn by_key(is_reached: impl Fn(&[u8]) -> bool) -> impl Fn(usize, &[u8]) -> bool {
+    #[inline(always)]
+    move |_, subtree| is_reached(subtree)
 }
