@@ -1,8 +1,5 @@
 //! Finds the oldest keys of the caches by reading the log.
 //!
-//! The segments form a queue in the order of their numbers. One that was read goes to the end, so the keys that were
-//! spared in it count as new, as they do once compaction has copied them. This is the CLOCK algorithm.
-//!
 //! A value with chunks is a candidate only through its root, which every change writes again.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -16,11 +13,12 @@ use evenkeel_engine::store::Store;
 use super::Caches;
 use super::copied_keys::CopiedKeys;
 use super::requests::Freed;
+use super::segment_order::SegmentOrder;
 use super::shortage::{Level, Shortage};
 use crate::context::keyspace_of;
 use crate::encoding::entry::{Context, context};
 use crate::evaluation::hidden_keys::{chunks_of, is_hidden};
-use crate::storage::{LiveValue, Storage};
+use crate::storage::{LiveValue, Quota, Storage};
 use crate::types::collection::id_of;
 
 /// The limits of one round: its keys, their total size, and the bytes that it reads.
@@ -49,12 +47,12 @@ pub(super) struct Candidate {
 
 pub(super) struct Candidates<'a> {
     storage: &'a Storage,
+    quota: &'a Quota,
     caches: &'a Caches,
     /// The rest of the last piece that was read.
     queue: VecDeque<Candidate>,
     cursor: Option<Cursor>,
-    /// For each segment that was read, the newest segment at that time and a serial number.
-    positions: BTreeMap<u32, (u32, u64)>,
+    order: SegmentOrder,
     read_count: u64,
     /// Closed segments without any candidate. They never get one.
     barren: BTreeSet<u32>,
@@ -64,6 +62,8 @@ pub(super) struct Candidates<'a> {
     /// For each keyspace with `volatile-ttl`, the longest TTL that it evicts, in milliseconds.
     ttl_limits_ms: BTreeMap<KeyspaceId, u64>,
     copied_keys: CopiedKeys,
+    /// Keys were skipped as too new since the queue was last in order.
+    has_skipped: bool,
 }
 
 /// The segment that is being read.
@@ -74,27 +74,62 @@ struct Cursor {
 }
 
 impl<'a> Candidates<'a> {
-    pub(super) fn new(storage: &'a Storage, caches: &'a Caches) -> Candidates<'a> {
+    pub(super) fn new(
+        storage: &'a Storage,
+        quota: &'a Quota,
+        caches: &'a Caches,
+    ) -> Candidates<'a> {
         Candidates {
             storage,
+            quota,
             caches,
             queue: VecDeque::new(),
             cursor: None,
-            positions: BTreeMap::new(),
+            order: SegmentOrder::default(),
             read_count: 0,
             barren: BTreeSet::new(),
             futile_count: 0,
             segment_count: 1,
             ttl_limits_ms: BTreeMap::new(),
             copied_keys: CopiedKeys::default(),
+            has_skipped: false,
         }
     }
 
     /// Takes samples of the versions in new snapshots, by group. Called before each round.
     pub(super) fn add_samples(&mut self, samples: Vec<(u32, Vec<u64>)>) {
         if self.copied_keys.update(self.storage, self.caches, samples) {
-            // Segments went to the end of the queue only because their keys were too new.
-            self.positions.clear();
+            self.return_to_oldest();
+        }
+    }
+
+    /// Places the segments that compaction has filled. It must be called regularly, also without a shortage.
+    pub(super) fn follow_compaction(&mut self) {
+        let copies = self.quota.eviction().take_copies();
+        if copies.is_empty() {
+            return;
+        }
+
+        for (to, from) in copies {
+            // A segment must not pass on a position that it has only because its keys were too new.
+            let position = match self.has_skipped {
+                true => self.order.first_position(from),
+                false => self.order.position(from).0,
+            };
+            self.order.note_copied(position, to);
+        }
+
+        let engine = self.storage.engine();
+        self.order.retain(|segment| engine.has_segment(segment));
+    }
+
+    /// Undoes the skipping of keys that were too new. It has moved their segments to the end of the queue, and may
+    /// have stopped among the newest keys.
+    fn return_to_oldest(&mut self) {
+        if std::mem::take(&mut self.has_skipped) {
+            self.order.forget_reads();
+            self.cursor = None;
+            self.queue.clear();
         }
     }
 
@@ -105,6 +140,10 @@ impl<'a> Candidates<'a> {
 
     /// Returns the next keys whose eviction would end the shortage, or as many as one round takes.
     pub(super) async fn take(&mut self, mut shortage: Shortage) -> Vec<Candidate> {
+        if shortage.level != Level::Usual {
+            self.return_to_oldest();
+        }
+
         let mut taken = Vec::new();
         let mut key_bytes = 0;
         let mut read_bytes = 0;
@@ -120,6 +159,7 @@ impl<'a> Candidates<'a> {
                     && self.copied_keys.is_too_new(candidate.group, candidate.version)
                 {
                     too_new_count += 1;
+                    self.has_skipped = true;
                     continue;
                 }
                 let is_stored = candidate.is_stored(&self.storage.store_of(candidate.group));
@@ -213,9 +253,11 @@ impl<'a> Candidates<'a> {
 
     /// Returns the first segment of the queue that has live data of a keyspace with a shortage.
     fn next_segment(&mut self, shortage: &Shortage) -> Option<Cursor> {
+        self.follow_compaction();
+
         let engine = self.storage.engine();
         let stores = self.storage.stores();
-        self.positions.retain(|segment, _| engine.has_segment(*segment));
+        self.order.retain(|segment| engine.has_segment(segment));
         self.barren.retain(|segment| engine.has_segment(*segment));
         let mut segments = BTreeSet::new();
         for id in stores.ids() {
@@ -229,9 +271,7 @@ impl<'a> Candidates<'a> {
         }
         segments.retain(|segment| !self.barren.contains(segment));
         self.segment_count = segments.len();
-        let position =
-            |segment: &u32| self.positions.get(segment).copied().unwrap_or((*segment, 0));
-        let segment = segments.into_iter().min_by_key(position)?;
+        let segment = segments.into_iter().min_by_key(|segment| self.order.position(*segment))?;
         // A snapshot that is arriving, or an entry that is not applied, makes its values live later.
         let is_final = !engine.is_open(segment) && segment < engine.start_segment();
         Some(Cursor { segment, offset: 0, is_barren: is_final })
@@ -242,7 +282,7 @@ impl<'a> Candidates<'a> {
         self.read_count += 1;
         self.futile_count += 1;
         let newest = engine.log_segment().max(engine.cold_segment());
-        self.positions.insert(cursor.segment, (newest, self.read_count));
+        self.order.note_read(cursor.segment, newest, self.read_count);
         if cursor.is_barren {
             self.barren.insert(cursor.segment);
         }

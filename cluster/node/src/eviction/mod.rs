@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | `shortage` | how much this node must free |
 //! | `candidates` | reads the oldest keys from the log |
+//! | `segment_order` | which segment has the oldest keys |
 //! | `copied_keys` | which keys are too new while a snapshot leaves the log out of order |
 //! | `read_ages` | how long a read spares a key |
 //! | `write_times` | when a key was written, for the eviction age |
@@ -43,6 +44,7 @@ mod candidates;
 mod copied_keys;
 mod read_ages;
 mod requests;
+mod segment_order;
 mod shortage;
 mod write_times;
 
@@ -103,6 +105,7 @@ impl Evictor {
             drop(runtime::spawn(async move {
                 this.run(caches).await;
                 this.quota.eviction().set_exhausted(false);
+                drop(this.quota.eviction().take_copies());
                 this.is_running.set(false);
             }));
         }
@@ -117,11 +120,12 @@ impl Evictor {
     /// Evicts until the settings change or the node stops.
     async fn run(&self, caches: Caches) {
         let mut gauge = Gauge::new(&self.context, &self.storage, &self.quota, &caches);
-        let mut candidates = Candidates::new(&self.storage, &caches);
+        let mut candidates = Candidates::new(&self.storage, &self.quota, &caches);
         let mut read_ages = ReadAges::default();
         let mut write_times = WriteTimes::default();
         let mut last_durable = self.storage.engine().durable();
         while !self.context.is_stopping() && self.caches() == caches {
+            candidates.follow_compaction();
             candidates.add_samples(self.snapshot_receiver.take_version_samples());
             gauge.set_log_unordered(candidates.are_unordered());
 

@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use evenkeel_core::planted::PlantedBug;
 use evenkeel_engine::compaction::{self, Plan, Planner, WriteReserve};
-use evenkeel_engine::{EngineError, Piece};
+use evenkeel_engine::{EngineError, Piece, RecordKind};
 use evenkeel_runtime as runtime;
 
 use crate::api::NodeStatus;
-use crate::context::NodeContext;
+use crate::context::{NodeContext, keyspace_of};
 use crate::diagnostics::buggify::{BuggifyPoint, buggify_sometimes};
 use crate::maintenance::checkpoint::Checkpointer;
 use crate::snapshot::SnapshotReceiver;
@@ -387,6 +387,10 @@ impl Compactor {
                 let slot_of = evenkeel_core::placement::slots::slot;
                 let moved =
                     compaction::relocate(&mut engine, store, record, location, &slots, slot_of);
+                let has_copied_value = matches!(moved, Ok(1..)) && record.kind != RecordKind::Page;
+                if has_copied_value && self.context.evicts(keyspace_of(record.stream)) {
+                    self.quota.eviction().note_copied(location.segment, engine.cold_segment());
+                }
                 result = moved.map(|bytes| so_far + bytes);
             }
         });

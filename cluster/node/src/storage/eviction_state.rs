@@ -1,7 +1,8 @@
-//! The state that eviction shares with the admission of writes, and with the leaders that hear from other replicas.
+//! The state that eviction shares with the admission of writes, with compaction, and with the leaders that hear from
+//! other replicas.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use evenkeel_core::placement::catalog::KeyspaceId;
 use evenkeel_runtime::clock::monotonic_us;
@@ -18,6 +19,8 @@ pub(crate) struct EvictionState {
     is_exhausted: Cell<bool>,
     /// The lowest recent limit of a replica that is out of space, and the monotonic time at which it ends.
     shard_bytes_max: Cell<Option<(u64, u64)>>,
+    /// The new and the former segments of the cached values that compaction has copied.
+    copies: RefCell<BTreeSet<(u32, u32)>>,
 }
 
 impl EvictionState {
@@ -50,6 +53,15 @@ impl EvictionState {
 
     pub(crate) fn is_exhausted(&self) -> bool {
         self.is_exhausted.get()
+    }
+
+    pub(crate) fn note_copied(&self, from: u32, to: u32) {
+        self.copies.borrow_mut().insert((to, from));
+    }
+
+    /// Returns the new and the former segments of the copies since the last call.
+    pub(crate) fn take_copies(&self) -> BTreeSet<(u32, u32)> {
+        self.copies.take()
     }
 
     /// Records that another replica has room for only this many bytes in each of its shards.
