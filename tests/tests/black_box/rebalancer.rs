@@ -105,6 +105,24 @@ fn twelve_nodes_grow_to_fourteen_lose_one_and_heal_under_load() {
 
 #[test]
 #[ignore = "ci"]
+fn a_node_that_is_removed_just_after_it_has_joined_stays_removed() {
+    node_budget::reserve(2);
+    let port = free_ports(2);
+    let ports = [port, port + 1];
+    let dir = TempDir::new();
+    let _nodes = [0, 1].map(|index| start(&dir, &ports, index));
+    wait_until("the second node serves", || votes(ports[1]).len() == 2);
+
+    cli(port, "cluster drain n01");
+    cli(port, "cluster remove n01");
+
+    // `cluster.auto_join` looks for requests twice a second.
+    std::thread::sleep(Duration::from_millis(1200));
+    assert_eq!(Vec::from_iter(members(port).iter().map(|node| node["name"].clone())), ["n00"]);
+}
+
+#[test]
+#[ignore = "ci"]
 fn an_operator_s_decisions_hold_until_the_next_balance() {
     let dir = TempDir::new();
     let arguments = [["--set", "cluster.shards=4"], NO_REDIS_PORT].concat();

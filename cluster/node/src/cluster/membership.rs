@@ -133,23 +133,29 @@ impl Membership {
     /// Returns the names of the nodes that ask to join and are neither members nor pending members.
     pub(crate) fn join_requests(&self) -> Vec<String> {
         let map = self.placement.map();
-        let joining = self.joining.current(runtime::clock::monotonic_us());
-        joining
+        self.open_requests(runtime::clock::monotonic_us())
             .into_iter()
             .map(|(name, _)| name)
             .filter(|name| is_unknown_node(&map, name))
             .collect()
     }
 
+    /// Returns the requests to join since the last removal of a node. An earlier one may be that of the removed node,
+    /// which must not be admitted again. A node that still waits repeats its request.
+    fn open_requests(&self, now_us: u64) -> Vec<(String, ReplicaId)> {
+        self.joining.since(self.placement.last_removal_us(), now_us)
+    }
+
     /// Finds the nodes that ask to join and are not admitted, and the pending members that do not
     /// ask.
     pub(crate) fn findings(&self, now_us: u64) -> Vec<Finding> {
         let map = self.placement.map();
-        let joining = self.joining.current(now_us);
-        let blocked = joining.iter().filter_map(|(name, replica)| {
-            let message = format!("`{name}` cannot join: {}", join_obstacle(&map, name, *replica)?);
-            Some(Finding::new(ConditionKind::JoinBlocked, message).about(name))
+        let blocked = self.open_requests(now_us).into_iter().filter_map(|(name, replica)| {
+            let message = format!("`{name}` cannot join: {}", join_obstacle(&map, &name, replica)?);
+            Some(Finding::new(ConditionKind::JoinBlocked, message).about(&name))
         });
+
+        let joining = self.joining.current(now_us);
         let is_absent = |name: &&String| joining.iter().all(|(joining, _)| joining != *name);
         let absent = map.expected().iter().filter(is_absent).map(|name| {
             let message = format!(

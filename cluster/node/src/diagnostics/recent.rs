@@ -41,8 +41,16 @@ impl<T: Clone + PartialEq> RecentEvents<T> {
 
     /// Returns the events that have not expired, sorted by name.
     pub(crate) fn current(&self, now_us: u64) -> Vec<(String, T)> {
+        self.since(0, now_us)
+    }
+
+    /// Like `current`, without the events that were last recorded before `start_us`.
+    pub(crate) fn since(&self, start_us: u64, now_us: u64) -> Vec<(String, T)> {
+        let is_current =
+            |expiry_us: u64| now_us < expiry_us && start_us + self.lifetime_us <= expiry_us;
+
         let events = self.events.borrow();
-        let current = events.iter().filter(|(_, (_, expiry_us))| now_us < *expiry_us);
+        let current = events.iter().filter(|(_, (_, expiry_us))| is_current(*expiry_us));
         current.map(|(name, (event, _))| (name.clone(), event.clone())).collect()
     }
 }
@@ -59,6 +67,8 @@ mod tests {
         assert!(events.record(5, "a", 2));
         assert_eq!(events.current(14), [("a".to_owned(), 2)]);
         assert_eq!(events.current(15), []);
+        assert_eq!(events.since(5, 14), events.current(14));
+        assert_eq!(events.since(6, 14), []);
         for number in 0..2 * NAME_COUNT_MAX {
             events.record(20, &number.to_string(), 0);
         }

@@ -53,6 +53,7 @@ pub(crate) struct Placement {
     routes: Routes,
     changed: Notify,
     next_map_request_us: Cell<u64>,
+    last_removal_us: Cell<u64>,
     /// The result of `colocations`, and the epoch for which it holds.
     colocations: RefCell<(u64, Vec<Colocation>)>,
     /// The map with which this node was bootstrapped.
@@ -78,6 +79,7 @@ impl Placement {
             routes: Routes::new(&map),
             changed: Notify::new(),
             next_map_request_us: Cell::default(),
+            last_removal_us: Cell::default(),
             colocations: RefCell::default(),
             map: RefCell::new(map),
             bootstrap_map,
@@ -151,8 +153,7 @@ impl Placement {
         let before = Names::of(&map);
         match apply(&mut map, command) {
             Ok(()) => {
-                before.log_changes(&map);
-                self.announce(&map);
+                self.announce(&before, &map);
                 Reply::Integer(map.epoch() as i64)
             }
             Err(MapError::StaleEpoch { now, .. }) => stale_epoch_reply(now),
@@ -170,13 +171,22 @@ impl Placement {
             || newer.epoch() < map.epoch() && PlantedBug::OldMapAdopted.is_planted()
         {
             tracing::info!(epoch = newer.epoch(), "adopted a newer placement map");
-            Names::of(&map).log_changes(&newer);
-            self.announce(&newer);
+            self.announce(&Names::of(&map), &newer);
             *map = newer;
         }
     }
 
-    fn announce(&self, map: &PlacementMap) {
+    /// Returns the monotonic time at which a member or a pending member last left this node's map, or 0.
+    pub(crate) fn last_removal_us(&self) -> u64 {
+        self.last_removal_us.get()
+    }
+
+    fn announce(&self, before: &Names, map: &PlacementMap) {
+        before.log_changes(map);
+        if before.is_any_node_removed(map) {
+            self.last_removal_us.set(runtime::clock::monotonic_us());
+        }
+
         ProtocolEvent::MapChanged(map).emit();
         self.context.follow_catalog(map.catalog());
         self.peers.update(map);

@@ -1,4 +1,4 @@
-//! Logs the members and keyspaces that a change of the placement map adds or removes.
+//! Finds and logs the members and keyspaces that a change of the placement map adds or removes.
 
 use evenkeel_core::placement::PlacementMap;
 use tracing::info;
@@ -6,6 +6,7 @@ use tracing::info;
 /// The names in a placement map.
 pub(super) struct Names {
     members: Vec<String>,
+    pending_members: Vec<String>,
     keyspaces: Vec<String>,
 }
 
@@ -13,8 +14,15 @@ impl Names {
     pub(super) fn of(map: &PlacementMap) -> Names {
         Names {
             members: map.nodes().iter().map(|node| node.name.clone()).collect(),
+            pending_members: map.expected().iter().cloned().collect(),
             keyspaces: map.catalog().client_keyspaces().map(|it| it.name.clone()).collect(),
         }
+    }
+
+    /// Returns whether a member or a pending member is neither in `newer`.
+    pub(super) fn is_any_node_removed(&self, newer: &PlacementMap) -> bool {
+        let mut nodes = self.members.iter().chain(&self.pending_members);
+        nodes.any(|name| newer.node_named(name).is_none() && !newer.expects(name))
     }
 
     /// Logs how `newer` differs from the map with these names.
