@@ -19,7 +19,7 @@ impl Names {
         }
     }
 
-    /// Returns whether a member or a pending member is neither in `newer`.
+    /// Returns whether `newer` lacks one of these members or pending members.
     pub(super) fn is_any_node_removed(&self, newer: &PlacementMap) -> bool {
         let mut nodes = self.members.iter().chain(&self.pending_members);
         nodes.any(|name| newer.node_named(name).is_none() && !newer.expects(name))
