@@ -14,7 +14,7 @@ impl Names {
     pub(super) fn of(map: &PlacementMap) -> Names {
         Names {
             members: map.nodes().iter().map(|node| node.name.clone()).collect(),
-            pending_members: map.expected().iter().cloned().collect(),
+            pending_members: map.expected().to_vec(),
             keyspaces: map.catalog().client_keyspaces().map(|it| it.name.clone()).collect(),
         }
     }
