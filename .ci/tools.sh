@@ -16,7 +16,6 @@ install_debian_packages() {
     command -v redis-cli >/dev/null && command -v redis-benchmark >/dev/null || packages+=(redis-tools)
     command -v redis-server >/dev/null || packages+=(redis-server)
     command -v ip >/dev/null || packages+=(iproute2)
-    command -v npm >/dev/null || packages+=(nodejs npm)
     command -v php >/dev/null || packages+=(php-cli)
     [ -f /usr/share/php/Predis/Autoloader.php ] || packages+=(php-predis)
     local pair
@@ -60,8 +59,17 @@ with_conda() {
     micromamba create --quiet --yes --prefix "$1" --channel conda-forge --file "$2" && rm -f "$1/bin/redis-server"
 }
 
+# Debian's Node.js is too old, so a machine without a recent one gets that of conda-forge.
+install_node_js() {
+    if node --eval 'process.exit(parseInt(process.versions.node) < 26 ? 1 : 0)' 2>/dev/null; then return; fi
+    echo nodejs=26 >"$TOOLS/node-js.txt"
+    install_once with_conda "$TOOLS/node-js" "$TOOLS/node-js.txt"
+    PATH="$TOOLS/node-js/bin:$PATH"
+}
+
 install_tools() {
     install_debian_packages
+    install_node_js
     install_once with_pip "$TOOLS/clients" tests/clients/requirements.txt
     install_once with_pip "$TOOLS/deploy" tests/deploy/requirements.txt
     install_once with_npm "$TOOLS/node" tests/clients/package.json
@@ -70,7 +78,7 @@ install_tools() {
 
 # Tells the tests where the installed programs are.
 use_tools() {
-    export PATH="$TOOLS/conda/bin:$PATH:$TOOLS/deploy/bin:/usr/sbin"
+    export PATH="$TOOLS/conda/bin:$TOOLS/node-js/bin:$PATH:$TOOLS/deploy/bin:/usr/sbin"
     if [ -d "$TOOLS/clients" ]; then export EVENKEEL_TEST_VENV="$TOOLS/clients"; fi
     if [ -d "$TOOLS/node" ]; then export EVENKEEL_TEST_NODE_MODULES="$TOOLS/node/node_modules"; fi
     if [ -d "$TOOLS/conda/plugins" ]; then export TERRAFORM_PLUGIN_DIR="$TOOLS/conda/plugins"; fi
