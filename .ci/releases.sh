@@ -14,14 +14,14 @@ use_release() {
     if [ -x "$binary" ]; then return; fi
     local source="$binary-source"
     rm -rf "$source"
-    mkdir -p "$source/target/debug/deps"
+    mkdir -p "$source/target/debug/build"
     git archive "$commit" | tar -x -C "$source"
-    # Reuse the compiled dependencies. They are copied, because in a shared target directory the old
-    # binary would overwrite the current one.
-    cp -a "$built"/{.fingerprint,build} "$source/target/debug"
-    find "$built/deps" -regex '.*\.\(rlib\|rmeta\|so\|d\)' ! -name '*evenkeel*' -exec cp -at "$source/target/debug/deps" {} +
+    # Reuse the compiled dependencies, where the release accepts their versions. They are copied, because
+    # in a shared target directory the old binary would overwrite the current one.
+    cp rust-toolchain.toml Cargo.lock "$source"
+    find "$built/build" -mindepth 1 -maxdepth 1 ! -name 'evenkeel*' -exec cp -at "$source/target/debug/build" {} +
     # Including a test target gives dependencies the same features as `cargo test`.
-    (cd "$source" && CARGO_INCREMENTAL=0 cargo build --quiet --locked --bin evenkeel --test repository --target-dir target \
+    (cd "$source" && CARGO_INCREMENTAL=0 cargo build --quiet --bin evenkeel --test repository --target-dir target \
         --config profile.dev.opt-level=0 --config profile.dev.package.evenkeel-node.opt-level=0 \
         --config profile.dev.debug=false --config 'profile.dev.lto="off"')
     mv "$source/target/debug/evenkeel" "$binary"
@@ -58,6 +58,8 @@ check_members() {
     sed -e '/members = .$/,/^]/d' -e "s#^exclude = .*#members = [$members, 'tools/test-features']#" Cargo.toml >"$root/Cargo.toml"
     # The first releases use the YAML library under its earlier name.
     printf '[workspace.dependencies.serde_yaml_ng]\npackage = "yaml_serde"\nversion = "*"\n' >>"$root/Cargo.toml"
+    # Earlier releases call the allocator's C functions directly.
+    printf '[workspace.dependencies.libmimalloc-sys]\nversion = "*"\n' >>"$root/Cargo.toml"
     # A released program may use deprecated items, so warnings are not shown.
     cargo check --quiet --manifest-path "$root/Cargo.toml" --workspace 2>"$root.log" ||
         { grep -A 20 '^error' "$root.log" && false; }

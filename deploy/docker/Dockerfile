@@ -1,6 +1,6 @@
 # Build it from the root of the repository:
 #   docker build --file deploy/docker/Dockerfile --tag evenkeel:0.5.0 .
-ARG BUILD_IMAGE=rust:1.95-bookworm
+ARG BUILD_IMAGE=rust:1.100-bookworm
 ARG BASE_IMAGE=debian:12-slim
 
 FROM ${BUILD_IMAGE} AS build

@@ -385,7 +385,7 @@ impl Flash {
             self.drop_all();
         }
         self.wake();
-        Some(number).filter(|_| self.state != State::NotYetValid)
+        (self.state != State::NotYetValid).then_some(number)
     }
 
     /// Stops admission until `resume`. Calls may be nested.

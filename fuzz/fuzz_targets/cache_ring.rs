@@ -23,7 +23,7 @@ fuzz_target!(|input: &[u8]| {
     let disk = intact_disk(is_encrypted);
     let areas = disk.sizes();
     let mut is_detectable = true;
-    for change in input.chunks_exact(8) {
+    for change in input.as_chunks::<8>().0 {
         let (area, size) = areas[usize::from(change[0]) % areas.len()];
         let at =
             change[1..5].iter().fold(0, |at, byte| at << 8 | usize::from(*byte)) % size as usize;

@@ -42,7 +42,7 @@ fuzz_target!(|input: &[u8]| {
     // The input length selects compression (bit 0) and encryption (bit 1).
     let encoding = input.len() % 4;
     let disk = intact_log(encoding);
-    let changes: Vec<Change> = input.chunks_exact(8).map(change).collect();
+    let changes: Vec<Change> = input.as_chunks::<8>().0.iter().map(|it| change(it)).collect();
     check_reads(&disk.process_killed(), encoding, &changes);
     for change in &changes {
         apply(&disk, change);

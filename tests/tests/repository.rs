@@ -1,7 +1,5 @@
 //! Checks of the repository's files: dependency justifications, and links to and within the docs.
 
-#![expect(clippy::unwrap_used, reason = "a panic is how a test fails")]
-
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};

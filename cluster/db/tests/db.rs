@@ -288,7 +288,7 @@ fn a_killed_process_leaves_each_batch_whole() {
     const KEY_COUNT: usize = 20;
     if let Some(dir) = std::env::var_os(CHILD_DIR) {
         let db = Db::open(dir).unwrap();
-        for round in 1_u32.. {
+        for round in 1..=u32::MAX {
             let mut batch = Batch::new();
             (0..KEY_COUNT).for_each(|key| _ = batch.put(key.to_string(), round.to_string()));
             db.write(&batch).unwrap();

@@ -128,11 +128,7 @@ fn admit(head: &mut Parts, body: &[u8], size_max: usize) -> Result<()> {
 /// Calls a generated server, and adds the trailers to the errors that tonic itself returns.
 async fn call<S>(mut server: S, head: Parts, body: Bytes) -> Response<Body>
 where
-    S: Service<
-            Request<Body>,
-            Response = Response<tonic::body::Body>,
-            Error = std::convert::Infallible,
-        >,
+    S: Service<Request<Body>, Response = Response<tonic::body::Body>, Error = !>,
 {
     let uri = head.uri.clone();
     let Ok(response) = server.call(Request::from_parts(head, Body::from(body))).await;

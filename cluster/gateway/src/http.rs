@@ -5,7 +5,6 @@
 //! within the limits, except for gRPC reflection, which is a stream.
 
 use std::cell::RefCell;
-use std::convert::Infallible;
 use std::future::poll_fn;
 use std::pin::pin;
 use std::rc::Rc;
@@ -106,7 +105,7 @@ impl Server {
             return Ok(http2::serve(self, client, socket).await?);
         }
         let service = service_fn(|request: Request<Incoming>| async {
-            Ok::<_, Infallible>(self.respond(client, request.map(Body::new)).await)
+            Ok::<_, !>(self.respond(client, request.map(Body::new)).await)
         });
         let mut builder = Builder::new();
         // The library's `Date` would come from a clock that the simulator does not control.

@@ -49,7 +49,7 @@ pub(crate) struct CommandRecord {
     /// Number of arguments, including the command name.
     pub(crate) argument_count: usize,
     /// The first argument after the name, truncated to the size of a key.
-    pub(crate) argument: SmallVec<[u8; 32]>,
+    pub(crate) argument: SmallVec<u8, 32>,
     /// The number of the connection's commands up to this one.
     pub(crate) position: u64,
 }

@@ -235,7 +235,7 @@ impl Filling {
         }
         self.stage = Stage::Items;
         let mut address = self.address(first_page, writer);
-        let pages = buffer.chunks_exact_mut(BLOCK_SIZE).skip(labels);
+        let pages = buffer.as_chunks_mut::<BLOCK_SIZE>().0.iter_mut().skip(labels);
         for (page, (first, payload)) in pages.zip(self.stream.pages().skip(self.written)) {
             page::seal(page, address, first, payload, writer.key.as_deref());
             address = address.plus(1);
@@ -248,7 +248,7 @@ impl Filling {
 pub(super) fn footer_pages(footers: &Footers, address: Address, writer: &WriterInfo) -> Buffer {
     let mut payloads = footers.bytes().chunks(PAYLOAD_SIZE);
     let mut buffer = Buffer::zeroed(payloads.len().max(1) * BLOCK_SIZE);
-    for (index, page) in buffer.chunks_exact_mut(BLOCK_SIZE).enumerate() {
+    for (index, page) in buffer.as_chunks_mut::<BLOCK_SIZE>().0.iter_mut().enumerate() {
         let payload = payloads.next().unwrap_or_default();
         page::seal(page, address.plus(index), FOOTERS, payload, writer.key.as_deref());
     }

@@ -251,8 +251,9 @@ impl TombstoneWriter {
         put(block, 40, &writer.salt);
         put(block, 56, &head.segment.to_le_bytes());
         let words = words.iter().copied().chain(std::iter::repeat(NO_MORE));
-        for (target, word) in block[HEADER_SIZE..TAG_AT].chunks_exact_mut(8).zip(words) {
-            target.copy_from_slice(&word.to_le_bytes());
+        let (targets, _) = block[HEADER_SIZE..TAG_AT].as_chunks_mut();
+        for (target, word) in targets.iter_mut().zip(words) {
+            *target = word.to_le_bytes();
         }
         if let Some(key) = writer.key {
             let (fields, body) = block[4..TAG_AT].split_at_mut(HEADER_SIZE - 4);
@@ -318,7 +319,7 @@ pub(super) fn read(
 
     let mut upto = Position::default();
     let mut invalidated = Vec::new();
-    let words = body.chunks_exact(8).map(|word| u64_at(word, 0));
+    let words = body.as_chunks().0.iter().copied().map(u64::from_le_bytes);
     let words: Vec<u64> = words.take_while(|word| *word != NO_MORE).collect();
     for word in &words {
         match word & POSITION {

@@ -420,7 +420,8 @@ fn parse_altered(reply: &Reply) -> Option<Keyspace> {
         Reply::Bulk(text) => String::from_utf8(text.to_vec()).ok(),
         _ => None,
     };
-    let options = words.chunks_exact(2).filter_map(|pair| Some((text(&pair[0])?, text(&pair[1])?)));
+    let options =
+        words.as_chunks().0.iter().filter_map(|[name, value]| Some((text(name)?, text(value)?)));
     let Keyspace { name, number, .. } = parse_keyspace(reply)?;
     Keyspace::built_in(&name, number, &Vec::from_iter(options))
         .filter(|it| it.eviction.len() <= 255)
@@ -433,7 +434,7 @@ fn field<'a>(reply: &'a Reply, name: &str) -> Option<&'a Reply> {
     match reply {
         Reply::Map(rows) => rows.iter().find(|(key, _)| is_named(key)).map(|(_, value)| value),
         Reply::Array(parts) => {
-            parts.chunks_exact(2).find(|row| is_named(&row[0])).map(|row| &row[1])
+            parts.as_chunks().0.iter().find(|[key, _]| is_named(key)).map(|[_, value]| value)
         }
         _ => None,
     }

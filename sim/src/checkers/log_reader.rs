@@ -139,7 +139,7 @@ struct Superblock {
 
 impl Superblock {
     fn newest(file: &[u8]) -> Result<Superblock, Error> {
-        let copies = file.chunks_exact(BLOCK_SIZE).take(2);
+        let copies = file.as_chunks::<BLOCK_SIZE>().0.iter().take(2).map(|copy| copy.as_slice());
         let whole = copies.filter(|copy| &copy[4..12] == b"EVENKEEL" && has_valid_checksum(copy));
         let copy = whole.max_by_key(|copy| integer(copy, 16, 8)).ok_or(Error::Superblock)?;
         let field = |offset, size| integer(copy, offset, size);

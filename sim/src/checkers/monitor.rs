@@ -66,7 +66,7 @@ pub(crate) struct Monitor {
 
 /// Runs the periodic checks until the simulation ends.
 pub(crate) async fn run(world: Rc<World>) {
-    for round in 1.. {
+    for round in 1..=u64::MAX {
         simulated::sleep_true(INTERVAL).await;
         world.monitor();
         if round % QUEUE_CHECK_PERIOD == 0 {

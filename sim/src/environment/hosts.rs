@@ -282,8 +282,7 @@ pub(crate) fn config(world: &World, index: NodeIndex) -> NodeConfig {
 pub(crate) fn encryption(world: &World, index: NodeIndex) -> Encryption {
     let bytes = |mut random: Random| {
         let mut bytes = [0; KEY_SIZE];
-        let parts = bytes.chunks_exact_mut(8);
-        parts.for_each(|part| part.copy_from_slice(&random.next_u64().to_le_bytes()));
+        bytes.as_chunks_mut().0.fill_with(|| random.next_u64().to_le_bytes());
         bytes
     };
     let operator = Random::new(world.plan.seed, "root key");

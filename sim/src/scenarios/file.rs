@@ -482,9 +482,7 @@ fn resolve(text: &str, nodes: u64, random: &Random) -> Option<Value> {
         Some((low, high)) => {
             let low = time(low)?.as_micros() as u64;
             let high = time(high)?.as_micros() as u64;
-            Duration::from_micros(
-                Some(low).filter(|_| low < high).map(|_| random.between(low, high))?,
-            )
+            Duration::from_micros((low < high).then(|| random.between(low, high))?)
         }
     };
     Some(json!(duration))

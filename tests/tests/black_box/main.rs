@@ -4,8 +4,6 @@
 //! so that a codec bug cannot cancel itself out. Tests run side by side within `node_budget`, each
 //! with its own directory and loopback ports.
 
-#![expect(clippy::unwrap_used, reason = "a panic is how a test fails")]
-#![expect(clippy::print_stdout, reason = "the test runner shows it if a test fails")]
 #![expect(clippy::disallowed_methods, reason = "these tests wait for real processes in real time")]
 
 mod access;

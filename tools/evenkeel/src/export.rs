@@ -170,7 +170,7 @@ async fn write_backup(
 async fn read_accounts(export: &mut Export) -> (Vec<u8>, Option<ShardReport>) {
     let mut document = Vec::new();
     let Some(id) = export.system_keyspace() else { return (document, None) };
-    let find = |part: &[u8]| -> Result<(), std::convert::Infallible> {
+    let find = |part: &[u8]| -> Result<(), !> {
         let (_, entries) = evenkeel_wire::backup::part(part).expect("an export builds valid parts");
         document.extend(entries.iter().filter(|it| it.key == ACCOUNTS_KEY).flat_map(|it| it.value));
         Ok(())

@@ -123,7 +123,7 @@ fn parse(text: &[u8]) -> Result<Zeroizing<[u8; KEY_SIZE]>, String> {
 
 fn read_hex(text: &[u8], key: &mut [u8; KEY_SIZE]) -> bool {
     let digit = |byte: u8| char::from(byte).to_digit(16);
-    for (byte, pair) in key.iter_mut().zip(text.chunks_exact(2)) {
+    for (byte, pair) in key.iter_mut().zip(text.as_chunks::<2>().0) {
         let (Some(high), Some(low)) = (digit(pair[0]), digit(pair[1])) else { return false };
         *byte = (high << 4 | low) as u8;
     }
@@ -169,7 +169,7 @@ pub(crate) fn encryption(file: &Path) -> Result<Encryption, Failure> {
 /// Returns one key's worth of random bytes from the operating system.
 pub(crate) fn random_bytes() -> Zeroizing<[u8; KEY_SIZE]> {
     let mut bytes = Zeroizing::new([0; KEY_SIZE]);
-    bytes.chunks_exact_mut(8).for_each(|part| part.copy_from_slice(&random_u64().to_le_bytes()));
+    bytes.as_chunks_mut().0.fill_with(|| random_u64().to_le_bytes());
     bytes
 }
 

@@ -1,6 +1,5 @@
 //! `evenkeel serve`: configures, starts and shuts down one server, which is one node unless it has several members.
 
-use std::convert::Infallible;
 use std::fs;
 use std::path::Path;
 use std::pin::{Pin, pin};
@@ -107,6 +106,11 @@ async fn run_members(
     for warning in preflight::warnings(config) {
         warn!("{warning}");
     }
+    if !crate::allocator::HAS_BUILD_OPTIONS {
+        warn!(
+            "this binary was built without `.cargo/config.toml`, so keys take about 14% more memory"
+        );
+    }
 
     let first = Member::first(config);
     let own_config = config.of_member(0).expect("the first member has the server's ports");
@@ -191,7 +195,7 @@ async fn manage_server(
     node: &Rc<Node>,
     certificates: &Certificates,
     was_empty: bool,
-) -> Infallible {
+) -> ! {
     let config = member.server_config();
     let create_keyspaces = async {
         keyspaces::warn_of_altered(node, config);
@@ -205,7 +209,7 @@ async fn manage_server(
     let prepare_shards = async {
         let is_new = was_empty && node.is_initial_member();
         members::first::spread_shards(member, node, is_new, create_keyspaces).await;
-        std::future::pending::<Infallible>().await
+        std::future::pending::<!>().await
     };
 
     let tasks = select_all([

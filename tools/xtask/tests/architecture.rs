@@ -57,7 +57,7 @@ const CLI_MODULES: &str = "command_line up hot_keys key export repair import dat
 const SIMULATION_DIRECTORIES: &[&str] = &["cluster/runtime", "sim", "tools/xtask"];
 
 /// The only files that may contain `unsafe`.
-const UNSAFE_FILES: &[&str] = &["engine/src/disk/uring.rs", "tools/evenkeel/src/allocator.rs"];
+const UNSAFE_FILES: &[&str] = &["engine/src/disk/uring.rs"];
 
 /// The most lines of code in one file. Comments and blank lines do not count.
 const CODE_LINES_MAX: usize = 600;
@@ -162,7 +162,7 @@ fn no_unit_test_of_the_simulator_needs_the_simulated_build() {
 }
 
 #[test]
-fn only_the_io_uring_backend_and_the_allocator_are_unsafe() {
+fn only_the_io_uring_backend_is_unsafe() {
     let mut violations = Vec::new();
     for (name, text) in files(".rs") {
         if !UNSAFE_FILES.contains(&name.as_str()) && name != "tools/xtask/tests/architecture.rs" {

@@ -341,7 +341,7 @@ pub(super) fn bulk_strings(replies: Vec<Reply>) -> impl Iterator<Item = Bytes> {
 /// Returns a glob pattern for as much of the prefix as a pattern can hold.
 fn prefix_pattern(prefix: &[u8]) -> Vec<u8> {
     let kept = &prefix[..prefix.len().min(PATTERN_SIZE_MAX / 2 - 1)];
-    kept.iter().flat_map(|byte| [b'\\', *byte]).chain([b'*']).collect()
+    kept.iter().flat_map(|byte| [b'\\', *byte]).chain(*b"*").collect()
 }
 
 /// Returns the first key after all that have the prefix, if there is one.

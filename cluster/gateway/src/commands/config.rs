@@ -80,7 +80,9 @@ pub(super) fn set<S: Service>(
     memory_max: u64,
 ) -> Outcome {
     let words = ctx.arguments.to_bytes().split_off(2);
-    let pairs = Vec::from_iter(words.chunks_exact(2).map(|it| (it[0].clone(), it[1].clone())));
+    let pairs = Vec::from_iter(
+        words.as_chunks().0.iter().map(|[name, value]| (name.clone(), value.clone())),
+    );
     let is_on_redis_port = ctx.client.is_on_redis_port();
     let is_of_cluster = |name: &[u8]| {
         is(name, MEMORY) || is(name, POLICY) || is_on_redis_port && is(name, NOTIFICATIONS)

@@ -48,7 +48,7 @@ fn parse(words: &[String]) -> Result<Option<RebalancerChange>, String> {
         ("SET", 2 | 4 | 6) => (),
         _ => return Err(usage()),
     }
-    for pair in options.chunks_exact(2) {
+    for pair in options.as_chunks::<2>().0 {
         match &*pair[0].to_ascii_uppercase() {
             "PAUSED" if change.is_paused.is_none() => {
                 let answer = ["no", "yes"].iter().position(|it| pair[1].eq_ignore_ascii_case(it));

@@ -162,7 +162,7 @@ impl<S: Service> Registry<S> {
     }
 
     fn search(&self, arguments: &Arguments<'_>) -> usize {
-        let mut name = SmallVec::<[u8; 32]>::new();
+        let mut name = SmallVec::<u8, 32>::new();
         let mut found = self.rows.len() - 1;
         let is_word = |word: &&[u8]| word.len() <= WORD_SIZE_MAX && !word.contains(&b'|');
         for word in arguments.iter().take(3).take_while(is_word) {

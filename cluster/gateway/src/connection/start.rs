@@ -318,7 +318,7 @@ impl<S: Service> Connection<S> {
             started_us: request.started_us,
             size,
             argument_count: request.arguments.count(),
-            argument: SmallVec::from_slice(&argument[..argument.len().min(KEY_SIZE_MAX)]),
+            argument: SmallVec::from(&argument[..argument.len().min(KEY_SIZE_MAX)]),
             position: self.client.command_count.get(),
         };
         let mut replies = self.replies.borrow_mut();

@@ -1,7 +1,5 @@
 //! Changes the credentials of a running gateway.
 
-use std::convert::Infallible;
-
 use evenkeel_runtime::{Either, either};
 
 use super::Gateway;
@@ -29,7 +27,7 @@ impl Gateway {
     /// Keeps this node's users, roles and API keys current. No API key works unless it runs.
     ///
     /// `save` gets each new state for `restore_accounts`, and returns whether it has stored it.
-    pub async fn follow_accounts(&self, save: impl AsyncFnMut(Vec<u8>) -> bool) -> Infallible {
+    pub async fn follow_accounts(&self, save: impl AsyncFnMut(Vec<u8>) -> bool) -> ! {
         let store = &self.authenticator().store;
         let node = &self.shared.service;
         let (Either::Left(never) | Either::Right(never)) =

@@ -21,7 +21,7 @@ pub(crate) type TableListener<'f> = dyn FnMut(u64, TableChange<'_>) + 'f;
 /// The tables whose roots a command puts. Any other table is freed with its root.
 pub(super) struct TableWrites {
     /// Sorted.
-    ids: SmallVec<[u64; 2]>,
+    ids: SmallVec<u64, 2>,
 }
 
 impl TableWrites {

@@ -278,7 +278,7 @@ fn describe_lost_copies(map: &PlacementMap, name: &str) -> Option<String> {
                 Mode::MultiMaster => format!("evenkeel keyspace alter {} --replicas 2", entry.name),
                 _ => format!("evenkeel keyspace drop {}", entry.name),
             };
-            lost.push((&entry.name, Some(command).filter(|_| !entry.is_system())));
+            lost.push((&entry.name, (!entry.is_system()).then_some(command)));
         }
     }
     let remedy = match lost.iter().map(|(_, command)| command.as_ref()).collect::<Option<Vec<_>>>()

@@ -49,12 +49,15 @@ pub(crate) enum Wanted {
 
 impl Wanted {
     pub(crate) fn decode(query: &Query) -> Option<Wanted> {
+        if query.keys.iter().any(|key| KEY_SIZE_MAX < key.len()) {
+            return None;
+        }
+
         Some(match (Kind::of(ValueType::from_byte(query.value_type as u8))?, &query.group) {
             (_, Some(group)) => Wanted::Delivery(Bytes::copy_from_slice(group)),
             (Kind::Stream, None) => Wanted::Entry,
             (kind, None) => Wanted::Element(kind),
         })
-        .filter(|_| query.keys.iter().all(|key| key.len() <= KEY_SIZE_MAX))
     }
 
     pub(crate) fn kind(&self) -> Kind {

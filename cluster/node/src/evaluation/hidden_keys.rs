@@ -26,6 +26,7 @@ const HEAD_SIZE: usize = PREFIX.len() + 5;
 const VARINT_SIZE_MAX: usize = 10;
 
 /// The last two-byte hash tag of each slot. Every slot has four, and one without `}`.
+#[expect(clippy::big_endian_bytes, reason = "enumerates the tags in the order of their bytes")]
 static TAGS: LazyLock<Vec<[u8; 2]>> = LazyLock::new(|| {
     let mut tags = vec![[0; 2]; SLOT_COUNT.into()];
     for tag in (0..=u16::MAX).map(u16::to_be_bytes).filter(|tag| !tag.contains(&b'}')) {

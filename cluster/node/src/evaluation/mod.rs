@@ -34,7 +34,7 @@ pub(crate) const COMPACT_MARK: u8 = 0x20;
 pub(crate) const WRONG_TYPE: &str =
     "WRONGTYPE Operation against a key holding the wrong kind of value";
 
-type Reads<'a> = SmallVec<[(&'a [u8], u64); 1]>;
+type Reads<'a> = SmallVec<(&'a [u8], u64), 1>;
 
 /// The result of a command. The reply may be sent once the writes have taken effect.
 pub(crate) struct Done<'a> {

@@ -10,7 +10,7 @@ use super::WrittenBytes;
 use super::events::Events;
 
 /// The writes of a command. Most have one.
-pub(crate) type Updates<'a> = SmallVec<[Update<'a>; 1]>;
+pub(crate) type Updates<'a> = SmallVec<Update<'a>, 1>;
 
 /// A change that a command makes. The key may be hidden.
 pub(crate) struct Update<'a> {

@@ -181,7 +181,8 @@ fn encode_report(settings: Vec<Setting>, health: &Report, map_epoch: u64) -> For
 }
 
 fn value_of<'a>(name: &str, pairs: &'a [Bytes]) -> Option<&'a [u8]> {
-    Some(&pairs.chunks_exact(2).find(|pair| pair[0] == name.as_bytes())?[1])
+    let [_, value] = pairs.as_chunks().0.iter().find(|[key, _]| key == name.as_bytes())?;
+    Some(value)
 }
 
 /// Describes each setting that the two nodes both know and that differs.

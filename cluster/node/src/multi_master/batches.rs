@@ -17,7 +17,7 @@ use evenkeel_wire::peer::multi_master::{
     Batch, Merge, Operation, Request, Response, TypedOperation, Write,
 };
 use futures_util::future::join_all;
-use smallvec::smallvec;
+use smallvec::SmallVec;
 use tokio::sync::oneshot;
 
 use super::admission::REQUEST_BYTES_MIN;
@@ -232,7 +232,7 @@ impl MultiMaster {
         stored: Vec<(Member, Merge)>,
     ) {
         stall_at(Probe::WriteOnOneReplica).await;
-        let mut done: Nodes = smallvec![self.context.replica()];
+        let mut done: Nodes = SmallVec::inline([self.context.replica()]);
         let size: usize = stored.iter().map(|(_, merge)| merge.versions.len()).sum();
         let fits = size <= VERSIONS_SIZE_MAX;
         if fits {

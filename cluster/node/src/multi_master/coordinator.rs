@@ -17,7 +17,7 @@ use evenkeel_engine::version::{Timestamp, VersionSet};
 use evenkeel_runtime::{self as runtime, Either};
 use evenkeel_wire::error::{ErrorKind, Outcome, RequestError};
 use evenkeel_wire::peer::multi_master::{Merge, Operation, Response, TypedOperation, Write};
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 use super::layout::{Layout, Nodes};
 use super::replacement::Replacement;
@@ -129,7 +129,7 @@ impl MultiMaster {
         let (layout, answers) = self.query(call, slot, Operation::Read(key.clone()).into()).await?;
 
         let mut merged = VersionSet::default();
-        let mut digests = SmallVec::<[_; 3]>::new();
+        let mut digests = SmallVec::<_, 3>::new();
         for equal in answers.chunk_by(|one, next| one.1.versions == next.1.versions) {
             let versions = decode_set(&equal[0].1.versions)?;
             let digest = digest(&key, &versions);
@@ -186,7 +186,9 @@ impl MultiMaster {
         };
         let answer = has_listener().then(|| (layout.clone(), key.clone(), versions.clone()));
         let merge = Operation::Merge(Merge { key, versions, returns_newer: false }).into();
-        self.replicate(call, layout, merge, smallvec![writer]).await.map_err(|it| unknown(&it))?;
+        self.replicate(call, layout, merge, SmallVec::inline([writer]))
+            .await
+            .map_err(|it| unknown(&it))?;
         self.observe_answer(call, answer);
         Ok(())
     }
@@ -340,7 +342,7 @@ impl MultiMaster {
             )
         };
 
-        let mut calls: SmallVec<[_; 3]> =
+        let mut calls: SmallVec<_, 3> =
             layout.members().into_iter().filter(|node| !done.contains(node)).map(start).collect();
         let is_merge = operation.is_merge();
         let mut answers = Vec::new();

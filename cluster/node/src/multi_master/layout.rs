@@ -12,7 +12,7 @@ use evenkeel_core::planted::PlantedBug;
 use smallvec::SmallVec;
 
 /// Every step of a request copies such lists, so the usual ones need no allocation.
-pub(super) type Nodes = SmallVec<[ReplicaId; 3]>;
+pub(super) type Nodes = SmallVec<ReplicaId, 3>;
 
 /// A shard's placement in one version of the map.
 #[derive(Debug, Clone)]
@@ -44,7 +44,7 @@ impl Layout {
             generation: shard.generation,
             is_unfenced: false,
             is_moving: shard.is_moving(),
-            replicas: Nodes::from_slice(&shard.replicas.voters),
+            replicas: Nodes::from(shard.replicas.voters.as_slice()),
             previous: previous.iter().copied().filter(|it| map.node(*it).is_some()).collect(),
             previous_count: previous.len(),
         })

@@ -105,7 +105,7 @@ impl SlicedCommand {
         let work = Work::decode(Request { arguments, ..Request::default() });
         let work = work.expect("the command was valid when it was encoded");
         let work = ShardWork { shard, work, is_repeatable: !self.is_write, slot: None };
-        let permit = Some(self.permit).filter(|_| !PlantedBug::RepeatFreesSlot.is_planted());
+        let permit = (!PlantedBug::RepeatFreesSlot.is_planted()).then_some(self.permit);
         let call =
             PrimaryCall { doubt, ..PrimaryCall::new(&calls, work, Some(self.order), permit) };
         drop(runtime::spawn(self.responder.answer_with(call.run(self.deadline))));

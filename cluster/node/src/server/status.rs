@@ -9,7 +9,7 @@ use evenkeel_runtime as runtime;
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 use futures_util::FutureExt;
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 use crate::api::{
     Colocation, Condition, Execution, KEYSPACE_CACHE, KEYSPACE_DEFAULT, Liveness, MemoryUsage,
@@ -441,15 +441,15 @@ impl Node {
         read: impl Fn(&Store) -> T,
     ) -> impl Iterator<Item = T> {
         let stores = self.storage.stores();
-        let results: Option<SmallVec<[T; 1]>> =
+        let results: Option<SmallVec<T, 1>> =
             self.placement.route(keyspace).map(|route| match route {
                 Route::Consensus(shards) => {
                     shards.by_store().map(|it| read(&stores.get(it.store()))).collect()
                 }
-                Route::Cache => smallvec![read(&self.cache.store())],
-                Route::MultiMaster(id) => smallvec![read(&stores.get(id))],
+                Route::Cache => SmallVec::inline([read(&self.cache.store())]),
+                Route::MultiMaster(id) => SmallVec::inline([read(&stores.get(id))]),
                 Route::Local(id) | Route::PrimaryReplica(id) => {
-                    smallvec![read(&self.memory_keyspace(id).store())]
+                    SmallVec::inline([read(&self.memory_keyspace(id).store())])
                 }
             });
         results.into_iter().flatten()

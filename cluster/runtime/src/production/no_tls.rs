@@ -1,6 +1,5 @@
 //! The streams of `tls::stream` without the feature `tls`. They have no values.
 
-use std::convert::Infallible;
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -9,13 +8,13 @@ use bytes::BytesMut;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 #[derive(Debug)]
-pub(crate) struct TlsStream(Infallible);
+pub(crate) struct TlsStream(!);
 
 #[derive(Debug)]
-pub(crate) struct TlsReader(Infallible);
+pub(crate) struct TlsReader(!);
 
 #[derive(Debug)]
-pub(crate) struct TlsWriter(Infallible);
+pub(crate) struct TlsWriter(!);
 
 impl TlsStream {
     pub(crate) fn socket(&self) -> &tokio::net::TcpStream {

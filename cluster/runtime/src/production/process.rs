@@ -1,7 +1,6 @@
 //! Signals, and process termination after a fatal error such as a disk failure.
 
 use std::cell::Cell;
-use std::convert::Infallible;
 use std::error::Error;
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -42,7 +41,7 @@ pub(super) fn stop_thread_if_contained(reason: &str) {
 /// Exits because the process's state can no longer be trusted. Nothing more is written. The
 /// supervisor is expected to restart the process, which then recovers.
 #[expect(clippy::unused_async, reason = "the simulated version waits here to be dropped")]
-pub async fn fail(reason: &str) -> Infallible {
+pub async fn fail(reason: &str) -> ! {
     fail_now(reason.to_owned())
 }
 

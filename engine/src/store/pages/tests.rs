@@ -191,7 +191,7 @@ fn step(store: &mut Store, pages: &mut Pages, number: u64, key: &[u8], step: Ste
             for (count, (name, change)) in (0..).zip(changes) {
                 self::step(store, pages, 10_000 + 40 * number + count, &[name % 40, b'k'], change);
                 let refusal = EngineError::Busy { pending: 0, max: 0 };
-                let mut refusal = Some(refusal).filter(|_| name % 5 == 0);
+                let mut refusal = (name % 5 == 0).then_some(refusal);
                 let mut append =
                     |page: &[u8]| refusal.take().map_or_else(|| Ok(pages.add(page)), Err);
                 let _later = store.write_slice(&all, 0, &mut append);

@@ -2,7 +2,6 @@
 //! must have the keys that clients see.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -136,7 +135,7 @@ async fn export(
                         ExportedKey { node, value_type, value, expires_at_ms },
                     ));
                 }
-                Ok::<(), Infallible>(())
+                Ok::<(), !>(())
             };
             let Ok(report) = export.keyspace_shard(id, shard, collect).await;
             // The map in a log may lack the latest moves.

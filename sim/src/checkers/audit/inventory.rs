@@ -149,7 +149,7 @@ async fn read_keyspace(
     for node in 0..if is_divided { world.hosts.len() } else { 1 } {
         let mut probe = Probe::new(world, info.number).pinned_to(node).with_resp2();
         let keys = scan(&mut probe, None).await?;
-        let node = Some(node).filter(|_| info.mode == Mode::Local);
+        let node = (info.mode == Mode::Local).then_some(node);
 
         for keys in keys.chunks(PIPELINE_LENGTH) {
             let on_each = |name| Vec::from_iter(keys.iter().map(|key| command(name, key)));

@@ -54,8 +54,8 @@ pub(crate) fn field<'a>(reply: &'a Reply, name: &str) -> Option<&'a Reply> {
             rows.iter().find(|(key, _)| string(key) == name).map(|(_, value)| value)
         }
         Reply::Array(parts) => {
-            let mut rows = parts.chunks_exact(2);
-            rows.find(|row| string(&row[0]) == name).map(|row| &row[1])
+            let mut rows = parts.as_chunks().0.iter();
+            rows.find(|[key, _]| string(key) == name).map(|[_, value]| value)
         }
         _ => None,
     }

@@ -1,6 +1,5 @@
 //! Supplies the gateway with the credentials and the keys that verify tokens.
 
-use std::convert::Infallible;
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -79,7 +78,7 @@ pub(super) fn warnings(config: &Config) -> Vec<String> {
 }
 
 /// Keeps the credentials current while the node runs.
-pub(super) async fn run(config: &Config, gateway: &Gateway) -> Infallible {
+pub(super) async fn run(config: &Config, gateway: &Gateway) -> ! {
     let admin_key = admin_key::watch(config.auth.admin_key_file.as_deref(), gateway);
     let keys = either(admin_key, token_keys::watch(&config.auth.jwt, gateway));
     let accounts = either(follow_accounts(config, gateway), report_lockout(config, gateway));
@@ -91,12 +90,12 @@ pub(super) async fn run(config: &Config, gateway: &Gateway) -> Infallible {
 
 /// Follows the users, roles and API keys, and keeps a copy for a restart without a quorum. A node
 /// does so even with authentication off, so that its copy is current when that changes.
-async fn follow_accounts(config: &Config, gateway: &Gateway) -> Infallible {
+async fn follow_accounts(config: &Config, gateway: &Gateway) -> ! {
     let copy = match LocalCopy::of(config) {
         Ok(copy) => Arc::new(copy),
         Err(failure) => {
             warn!("cannot keep a copy of the users, roles and API keys: {failure}");
-            return gateway.follow_accounts(async |_| true).await;
+            gateway.follow_accounts(async |_| true).await
         }
     };
     let file = copy.path().display().to_string();
@@ -122,7 +121,7 @@ async fn follow_accounts(config: &Config, gateway: &Gateway) -> Infallible {
 }
 
 /// Logs an error when the node finds that no credential can work.
-async fn report_lockout(config: &Config, gateway: &Gateway) -> Infallible {
+async fn report_lockout(config: &Config, gateway: &Gateway) -> ! {
     if needs_api_keys(config) {
         while gateway.api_key_count() != Some(0) {
             sleep(FILE_POLL_INTERVAL).await;

@@ -1,7 +1,6 @@
 //! `cluster.auto_join`: grows a cluster without an operator's commands. A member admits every node
 //! that asks. If the rebalancer is off, the new node then requests its share of the replicas.
 
-use std::convert::Infallible;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -17,21 +16,21 @@ const INTERVAL: Duration = Duration::from_millis(500);
 const REFUSAL_PAUSE: Duration = Duration::from_secs(5);
 
 /// Runs for as long as the node does. `was_empty` says that it has started without data.
-pub(super) async fn run(config: &Config, node: &Rc<Node>, was_empty: bool) -> Infallible {
+pub(super) async fn run(config: &Config, node: &Rc<Node>, was_empty: bool) -> ! {
     if !config.cluster.auto_join {
-        return std::future::pending().await;
+        std::future::pending().await
     }
     let take_share = async {
         // A node with data and without replicas was drained, and must stay empty.
         if was_empty && !has_replicas(config, node) {
             balance(node, false).await;
         }
-        std::future::pending::<Infallible>().await
+        std::future::pending::<!>().await
     };
     match either(take_share, admit(node)).await {}
 }
 
-async fn admit(node: &Rc<Node>) -> Infallible {
+async fn admit(node: &Rc<Node>) -> ! {
     loop {
         for name in node.join_requests() {
             match node.expect_node(&name).await {

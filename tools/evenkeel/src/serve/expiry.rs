@@ -1,6 +1,5 @@
 //! Reports the certificates in use that expire soon, as the condition `certificate_expiring`.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use evenkeel_node::node::Node;
@@ -16,7 +15,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// The CA files of the node's own requests are read once in this many intervals. They can be large.
 const READ_INTERVAL_COUNT: usize = 60;
 
-pub(super) async fn report(config: &Config, listeners: &Certificates, node: &Node) -> Infallible {
+pub(super) async fn report(config: &Config, listeners: &Certificates, node: &Node) -> ! {
     loop {
         let owned = config.clone();
         let outbound = on_thread(move || outbound_warnings(&owned)).await;

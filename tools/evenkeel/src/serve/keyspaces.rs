@@ -5,7 +5,6 @@
 //! different files cannot undo each other's changes.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -139,7 +138,7 @@ fn free_number(existing: &[KeyspaceInfo], declared: &Declared) -> Option<u8> {
 
 /// Warns whenever the total of the budgets changes and does not fit in the memory. Every node checks
 /// for itself, because a keyspace can be created through any node, and their memory may differ.
-pub(super) async fn watch_budgets(node: &Node, config: &Config) -> Infallible {
+pub(super) async fn watch_budgets(node: &Node, config: &Config) -> ! {
     // The checks before the start covered this total.
     let mut checked = config.keyspaces.declared.memory_bytes(config.node.memory_max.is_some());
     loop {

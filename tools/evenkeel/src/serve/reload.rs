@@ -2,8 +2,6 @@
 //!
 //! **Invariant.** A reload never stops the node. An invalid configuration changes nothing.
 
-use std::convert::Infallible;
-
 use evenkeel_gateway::gateway::Gateway;
 use evenkeel_gateway::limits::Limits;
 use evenkeel_node::node::Node;
@@ -75,7 +73,7 @@ impl Reloader {
         node: &Node,
         gateway: &Gateway,
         certificates: &Certificates,
-    ) -> Infallible {
+    ) -> ! {
         self.logger.attach(gateway);
         loop {
             node.set_security_settings(self.security_settings());

@@ -4,7 +4,6 @@
 //! replaced by an older read.
 
 use std::cell::{Cell, RefCell};
-use std::convert::Infallible;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -107,7 +106,7 @@ impl Store {
     }
 
     /// Follows the changes that other nodes make.
-    pub(crate) async fn poll(&self, node: &Rc<Node>) -> Infallible {
+    pub(crate) async fn poll(&self, node: &Rc<Node>) -> ! {
         let mut has_warned = false;
         loop {
             match self.refresh(node).await {
@@ -134,7 +133,7 @@ impl Store {
         &self,
         node: &Rc<Node>,
         mut save: impl AsyncFnMut(Vec<u8>) -> bool,
-    ) -> Infallible {
+    ) -> ! {
         let mut saved = 0;
         let mut reported = 0;
         loop {

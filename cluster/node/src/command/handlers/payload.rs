@@ -185,10 +185,10 @@ impl Part {
         resp::write_command(&arguments, &mut bytes);
 
         // The copy has no spare capacity.
-        Part(lz4_flex::compress_prepend_size(&bytes).as_slice().to_vec())
+        Part(lz4_flex::block::compress_prepend_size(&bytes).as_slice().to_vec())
     }
 
     pub(crate) fn into_resp(self) -> Vec<u8> {
-        lz4_flex::decompress_size_prepended(&self.0).expect("the part was compressed here")
+        lz4_flex::block::decompress_size_prepended(&self.0).expect("the part was compressed here")
     }
 }

@@ -125,7 +125,7 @@ fn add<'a>(
     increments: bool,
 ) -> EvalResult<'a> {
     let (options, first) = AddOptions::parse(arguments, increments)?;
-    let mut members = SmallVec::<[(f64, &[u8]); 4]>::new();
+    let mut members = SmallVec::<(f64, &[u8]), 4>::new();
     for (score, name) in pairs_from(arguments, first) {
         let Some(score) = parse_score(score) else { return Err(CommandError::NotFloat.into()) };
         members.push((score, name));

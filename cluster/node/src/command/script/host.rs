@@ -46,7 +46,7 @@ struct ScriptHost<'a, 'b> {
     /// The reply to `TIME`, once the script has asked.
     time_us: Option<u64>,
     /// How often the script has called each data command.
-    calls: SmallVec<[(&'static DataCommand, u32); 4]>,
+    calls: SmallVec<(&'static DataCommand, u32), 4>,
 }
 
 impl Script {

@@ -16,7 +16,7 @@ use evenkeel_wire::peer::multi_master::{
     Command, Evaluate, Evaluated, Merge, Operation, Response, TypedOperation,
 };
 use evenkeel_wire::reply::Reply;
-use smallvec::smallvec;
+use smallvec::SmallVec;
 
 use super::evaluate::too_large;
 use super::plan::{Effect, Plan};
@@ -116,7 +116,7 @@ impl MultiMaster {
             if evaluated.is_behind {
                 continue;
             }
-            let mut done: Nodes = smallvec![source];
+            let mut done: Nodes = SmallVec::inline([source]);
             if evaluated.is_changed {
                 stall_at(Probe::WriteOnOneReplica).await;
             } else if generation == layout.generation {

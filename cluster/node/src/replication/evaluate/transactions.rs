@@ -94,7 +94,7 @@ impl Draft<'_> {
         batch: &Transaction,
         view: &GroupView<'_>,
     ) -> Result<Reply, Missing> {
-        let mut hashes = SmallVec::<[u64; 32]>::new();
+        let mut hashes = SmallVec::<u64, 32>::new();
         for command in batch.commands() {
             let Some(key) = command.single_key() else {
                 return self.run_transaction(group, batch, view);

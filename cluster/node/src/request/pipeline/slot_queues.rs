@@ -37,7 +37,7 @@ pub(super) struct SlotQueues {
 struct Queue {
     slot: u16,
     /// By ascending id. Never empty.
-    commands: SmallVec<[(u64, Stage); 1]>,
+    commands: SmallVec<(u64, Stage), 1>,
 }
 
 impl SlotQueues {
@@ -77,7 +77,7 @@ impl SlotQueues {
     pub(super) fn add_first(&mut self, id: u64, slot: u16, stage: Stage) -> bool {
         let entry = self.queues.entry(hash(slot), |it| it.slot == slot, |it| hash(it.slot));
         let Entry::Vacant(entry) = entry else { return false };
-        entry.insert(Queue { slot, commands: SmallVec::from_buf([(id, stage)]) });
+        entry.insert(Queue { slot, commands: SmallVec::inline([(id, stage)]) });
         true
     }
 

@@ -47,7 +47,7 @@ const COMPARISONS_MAX: usize = 8 * 1024;
 pub(super) const OLD: u32 = 0;
 pub(super) const NEW: u32 = 1;
 
-pub(super) type Keys<'k, const N: usize> = SmallVec<[Key<'k, N>; 4]>;
+pub(super) type Keys<'k, const N: usize> = SmallVec<Key<'k, N>, 4>;
 
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Element {

@@ -31,7 +31,7 @@ pub(super) struct FoundLeaf<'v> {
 /// The nodes from the top of a tree to a leaf.
 #[derive(Default)]
 pub(super) struct Path<'v> {
-    steps: SmallVec<[Step<'v>; 3]>,
+    steps: SmallVec<Step<'v>, 3>,
     pub(super) leaf: FoundLeaf<'v>,
 }
 

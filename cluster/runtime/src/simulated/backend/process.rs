@@ -1,6 +1,5 @@
 //! Termination of a simulated process, on request or after a fatal error such as a disk failure.
 
-use std::convert::Infallible;
 use std::error::Error;
 use std::future::{pending, poll_fn};
 use std::rc::Rc;
@@ -10,7 +9,7 @@ use crate::simulated::world::world;
 
 /// Kills this node immediately because its state can no longer be trusted. The supervisor finds the
 /// reason in `simulated::failures` and decides when to restart it.
-pub async fn fail(reason: &str) -> Infallible {
+pub async fn fail(reason: &str) -> ! {
     nodes::fail(reason);
     pending().await
 }

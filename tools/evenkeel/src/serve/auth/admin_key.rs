@@ -1,6 +1,5 @@
 //! Reads `auth.admin_key_file`, at the start and whenever it changes.
 
-use std::convert::Infallible;
 use std::io;
 use std::path::Path;
 
@@ -24,8 +23,8 @@ pub(super) fn load(path: &Path) -> Result<KeyHash, Failure> {
 }
 
 /// Gives the gateway the file's current key. A file that is missing or invalid has none.
-pub(super) async fn watch(path: Option<&Path>, gateway: &Gateway) -> Infallible {
-    let Some(path) = path else { return std::future::pending().await };
+pub(super) async fn watch(path: Option<&Path>, gateway: &Gateway) -> ! {
+    let Some(path) = path else { std::future::pending().await };
     let file = path.display();
     let mut has_warned = false;
     loop {

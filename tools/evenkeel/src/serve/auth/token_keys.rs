@@ -2,7 +2,6 @@
 //!
 //! **Invariant.** A failed read or fetch keeps the current keys.
 
-use std::convert::Infallible;
 use std::io;
 use std::path::Path;
 use std::time::Duration;
@@ -51,7 +50,7 @@ pub(super) fn options(jwt: &Jwt) -> Result<Option<TokenOptions>, Failure> {
 }
 
 /// Gives the gateway the current keys.
-pub(super) async fn watch(jwt: &Jwt, gateway: &Gateway) -> Infallible {
+pub(super) async fn watch(jwt: &Jwt, gateway: &Gateway) -> ! {
     let mut source = Source { gateway, last_error: None };
     match (&jwt.keys_file, &jwt.jwks_url) {
         (Some(path), _) => loop {

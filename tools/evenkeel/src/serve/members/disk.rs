@@ -3,7 +3,6 @@
 //! **Invariant.** A log gets a higher limit only from what the others have given up.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::fs;
 use std::path::Path;
 use std::sync::Mutex;
@@ -107,10 +106,10 @@ impl Member {
     }
 
     /// Keeps the limit of this member's log at its share.
-    pub(in crate::serve) async fn follow_disk_share(&self, node: &Node) -> Infallible {
+    pub(in crate::serve) async fn follow_disk_share(&self, node: &Node) -> ! {
         let shares = &self.server.disk;
         if !self.has_siblings() || shares.limit_bytes == 0 {
-            return std::future::pending().await;
+            std::future::pending().await
         }
 
         loop {

@@ -1,6 +1,5 @@
 //! The work of a server's first member: brings the cluster in line with `node.members`.
 
-use std::convert::Infallible;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -23,7 +22,7 @@ const REPEAT_US: u64 = 60_000_000;
 
 /// Admits the configured members, and has the surplus ones drained and removed. It also runs without siblings, because
 /// the map may have members whose directories are lost.
-pub(in crate::serve) async fn adjust_members(member: &Member, node: &Rc<Node>) -> Infallible {
+pub(in crate::serve) async fn adjust_members(member: &Member, node: &Rc<Node>) -> ! {
     let config = member.server_config();
     let mut report_us = clock::monotonic_us() + QUIET_US;
     loop {

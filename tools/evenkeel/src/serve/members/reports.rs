@@ -1,7 +1,6 @@
 //! Passes the readiness and the metrics of the further members to the first, whose listeners answer for the server.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::rc::{Rc, Weak};
 use std::sync::Mutex;
 use std::time::Duration;
@@ -44,7 +43,7 @@ impl Member {
     }
 
     /// Keeps the report of a further member current, and answers the scrapes.
-    pub(in crate::serve) async fn report(&self, node: &Node, gateway: &Gateway) -> Infallible {
+    pub(in crate::serve) async fn report(&self, node: &Node, gateway: &Gateway) -> ! {
         let (scrapes, mut received) = mpsc::channel(SCRAPE_COUNT_MAX);
         loop {
             let report = Report { readiness: node.own_readiness(), scrapes: scrapes.clone() };

@@ -68,8 +68,7 @@ impl Iterator for StringParts {
             return None;
         }
         // The last part has the last byte, which gives the string its size.
-        let blocks =
-            self.bytes[offset..size.saturating_sub(1).max(offset)].chunks_exact(ZEROS.len());
+        let blocks = self.bytes[offset..size.saturating_sub(1).max(offset)].as_chunks().0.iter();
         let start = offset + ZEROS.len() * blocks.take_while(|block| **block == ZEROS).count();
         let end = size.min(start + PART_SIZE_MAX);
         self.offset = Some(end);
