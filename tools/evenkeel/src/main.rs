@@ -7,6 +7,9 @@ use std::process::ExitCode;
 
 use clap::FromArgMatches;
 use evenkeel_bench::{BenchError, Benchmark};
+// Only its features are needed, but Cargo warns of a dependency that no target names.
+#[cfg(test)]
+use test_features as _;
 
 use crate::arguments::ConfigCommand;
 use crate::command_line::{Arguments, Command, completions};
