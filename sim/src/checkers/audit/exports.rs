@@ -78,13 +78,16 @@ pub(super) async fn check(simulation: &World, inventory: &Arc<Inventory>) {
 async fn export_twice(world: &World, node: NodeIndex) -> Result<Keys, String> {
     let mut random = Random::new(world.plan.seed, &format!("{ORACLE} {node}"));
     let drive = &world.disks_in(node).drive;
-    let intact = export(world, node, &drive.flushed_copy(&random)).await;
+    // The node still writes, so both copies are taken at one instant.
+    let intact = drive.flushed_copy(&random);
+    let corrupt = drive.flushed_copy(&random);
+
+    let intact = export(world, node, &intact).await;
     let (keys, loss) = intact.map_err(|error| format!("does not open: {error}"))?;
     if let Some(loss) = loss {
         return Err(format!("reports a loss on an intact disk: {loss}"));
     }
 
-    let corrupt = drive.flushed_copy(&random);
     for _ in 0..1 << random.below(ROT_COUNT_BITS) {
         corrupt.rot(*random.pick(Rot::ALL));
     }
