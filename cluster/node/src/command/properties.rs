@@ -59,6 +59,9 @@ pub(crate) const TRANSFERS: Properties = 1 << 22;
 /// `BITOP`, whose sources and result may take several requests.
 pub(crate) const COMBINES: Properties = 1 << 23;
 
+/// Returns at most one page of its strings, however large they are.
+pub(crate) const RETURNS_PAGE: Properties = 1 << 24;
+
 pub(super) fn only_if(condition: bool, properties: Properties) -> Properties {
     if condition { properties } else { 0 }
 }

@@ -8,6 +8,8 @@ use evenkeel_engine::limits::VALUE_SIZE_MAX;
 use evenkeel_engine::store::Value;
 
 use crate::cache::LocalCache;
+use crate::command::properties::RETURNS_PAGE;
+use crate::command::string_pages::ENCODED_PAGE_SIZE_MAX;
 use crate::command::{AllKeys, Invocation, Statement};
 use crate::context::{NodeContext, Shards, keyspace_of};
 use crate::evaluation::REPLY_SIZE_MAX;
@@ -55,6 +57,10 @@ impl ReplySizes {
             Some(AllKeys::Keys { .. }) => return REPLY_SIZE_MAX,
             Some(AllKeys::KeyRange(_)) => return PAGE_SIZE_MAX,
             _ => (),
+        }
+        // With the size of its strings, it would wait for the requests that wait for its coordinator.
+        if command.has(RETURNS_PAGE) {
+            return ENCODED_PAGE_SIZE_MAX;
         }
         if !command.returns_values() {
             return if route == Route::Cache { self.cache.disk_read_size(command) } else { 0 };

@@ -10,7 +10,7 @@ use prost::Message as _;
 use super::arguments::{argument, at_least};
 use super::strings::{self, NewValue};
 use super::{ADDS, READS, spec};
-use crate::command::properties::{NO_TOUCH, PROCESSES_STRINGS, RETURNS_STRINGS};
+use crate::command::properties::{NO_TOUCH, PROCESSES_STRINGS, RETURNS_PAGE, RETURNS_STRINGS};
 use crate::command::registry::{Action, DataCommand, Handler};
 use crate::diagnostics::observe::digest;
 use crate::evaluation::{EvalResult, Evaluation, Seen};
@@ -20,12 +20,14 @@ use crate::types::collection::sparse_string::DIRECTORY_SPAN;
 use crate::types::string::StringValue;
 
 pub(crate) const PAGE_SIZE: usize = DIRECTORY_SPAN;
+/// The most bytes of an encoded `StringPage`.
+pub(crate) const ENCODED_PAGE_SIZE_MAX: usize = PAGE_SIZE + 32;
 
 /// `operator start key…`: replies with a `StringPage` of the strings, which are combined as in `BITOP`.
 pub(in crate::command) static STRING_PAGE: DataCommand =
     row("\0stringpage", -4, READS, string_page)
         .keys(3, -1)
-        .with(PROCESSES_STRINGS | RETURNS_STRINGS | NO_TOUCH);
+        .with(PROCESSES_STRINGS | RETURNS_STRINGS | RETURNS_PAGE | NO_TOUCH);
 /// `key transfer-key options…`: `SET` with the value of the transfer key, which is deleted if it is used.
 pub(in crate::command) static SET_FROM: DataCommand =
     row("\0setfrom", -3, ADDS, set_from).keys(1, 2).with(RETURNS_STRINGS);

@@ -5,15 +5,35 @@ use evenkeel_wire::reply::Reply;
 
 use super::*;
 use crate::api::{Execution, KEYSPACE_CACHE, KEYSPACE_DEFAULT};
+use crate::command::codec;
 use crate::common;
 use crate::evaluation::reply_too_large;
 use crate::request::pipeline::PipelineOrder;
 use crate::server::Node;
+use crate::types::bitmap::Operator;
 
 fn transaction(lines: &[&str]) -> Vec<OwnedCommand> {
     let command =
         |line: &&str| OwnedCommand::of(&line.split(' ').map(str::as_bytes).collect::<Vec<_>>());
     lines.iter().map(command).collect()
+}
+
+#[test]
+fn the_estimate_for_a_page_does_not_grow_with_its_strings() {
+    runtime::block_on(async {
+        let config = common::config(&common::cluster(1, 1), 0);
+        let node = Node::start(config, Box::new(MemoryDisk::new())).await.unwrap();
+        common::serving(&[&node]).await;
+        let keys = ["a", "b", "c", "d", "e", "f", "g", "h"];
+        for key in keys {
+            assert_eq!(common::run(&node, &["SET", key, &"v".repeat(500_000)]).await, Reply::OK);
+        }
+
+        let query = codec::string_page(Operator::Or, 0, &keys.map(str::as_bytes));
+        let size = node.reply_sizes.of_request(&Request::new(0, Task::Command(query)));
+
+        assert!((2 << 20..3 << 20).contains(&size), "{size}");
+    });
 }
 
 /// Reads 16 values of almost 1 MiB: across shards, within one shard, and in a transaction. No reply
