@@ -58,7 +58,8 @@ impl ReplySizes {
             Some(AllKeys::KeyRange(_)) => return PAGE_SIZE_MAX,
             _ => (),
         }
-        // With the size of its strings, it would wait for the requests that wait for its coordinator.
+        // The size of the whole strings could need all reply space. Requests that wait for the
+        // coordinator's keys hold some of that space, so the page would wait for them in turn.
         if command.has(RETURNS_PAGE) {
             return ENCODED_PAGE_SIZE_MAX;
         }
