@@ -110,7 +110,7 @@ impl From<Result<Outcome, String>> for Outcome {
 /// The state that a command handler can read and modify.
 pub(crate) struct CommandContext<'a, S> {
     pub(crate) shared: &'a Rc<Shared<S>>,
-    pub(crate) registry: &'a Registry<S>,
+    pub(crate) registry: &'a Rc<Registry<S>>,
     pub(crate) client: &'a Rc<Client>,
     pub(crate) session: &'a mut Session,
     /// The raw arguments.

@@ -64,6 +64,7 @@ mod multi;
 mod multi_master;
 mod node_budget;
 mod one_failure;
+mod one_redis;
 mod partition;
 mod pipelines;
 mod primary_replica;

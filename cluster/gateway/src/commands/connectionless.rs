@@ -70,7 +70,7 @@ impl Call {
         output: &mut BytesMut,
     ) -> std::result::Result<(), String> {
         let shared = self.shared();
-        let registry = &*REGISTRY.with(Rc::clone);
+        let registry = &REGISTRY.with(Rc::clone);
         let started_us = clock::monotonic_us();
 
         let client = &Rc::new(self.as_client().map_err(|it| access::error_text(&it))?);

@@ -42,7 +42,7 @@ enum Part {
     /// A statement that the client has not sent.
     Internal,
     Local(Reply),
-    /// A command of the gateway that involves other nodes. It runs after the commit.
+    /// A command of the gateway that has effects or involves other nodes. It runs after the commit.
     Deferred(PendingReply),
     /// A read over all keys. It runs before the transaction if a write follows it, and else after.
     Read(PendingReply),

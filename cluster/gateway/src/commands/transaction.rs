@@ -9,7 +9,8 @@
 //!
 //! The data commands of a transaction go to the service together. Commands that the gateway handles
 //! itself, such as `PING`, `TIME` and `CLIENT ID`, run at `EXEC`, and their replies are merged in
-//! at their positions.
+//! at their positions. Those that change a client or the server run only once the data commands have
+//! committed.
 
 use std::rc::Rc;
 
@@ -25,12 +26,16 @@ use super::access::{check_queued, error_text};
 use super::exec::{Exec, can_be_statement, encoded_size};
 use super::registry::{InMulti, Parsed, Row, published};
 use super::{CommandContext, Outcome, typed};
+use crate::clients::CloseReason;
 use crate::limits::{Limits, RETAINED_BUFFER_SIZE};
 use crate::security::rules::any_user;
 use crate::service::Service;
 use crate::session::{Order, Queued, Session, Transaction, Watches};
 
 pub(super) const NOT_ALLOWED_IN_MULTI: &str = "ERR Command not allowed inside a transaction";
+
+/// The commands whose subcommands change or show the state of clients or of the server.
+const STATEFUL_COMMANDS: [&str; 3] = ["client", "config", "slowlog"];
 
 /// The keys that a queued command accesses.
 #[derive(Clone, Copy)]
@@ -282,6 +287,7 @@ fn exec<S: Service>(ctx: &mut CommandContext<'_, S>) -> Outcome {
     }
 
     let mut exec = Exec::new(transaction.first_write.unwrap_or(0));
+    let may_abort = watches.count != 0 || transaction.has_key;
     let mut local_size = 0;
     for queued in transaction.commands {
         match queued {
@@ -291,6 +297,10 @@ fn exec<S: Service>(ctx: &mut CommandContext<'_, S>) -> Outcome {
                 exec.add_over_all_keys(command);
             }
             Queued::Data(command) => exec.add_data(ctx, command),
+            Queued::Local(command) if may_abort && is_stateful(ctx, &command) => {
+                ctx.session.is_barrier_pending = true;
+                exec.add_deferred(Box::pin(execute_later(ctx, command)));
+            }
             Queued::Local(command) => {
                 let Some(reply) = execute_local(ctx, &command, &mut exec) else { continue };
                 local_size += encoded_size(&reply);
@@ -305,6 +315,53 @@ fn exec<S: Service>(ctx: &mut CommandContext<'_, S>) -> Outcome {
     }
 
     exec.start(ctx, watches.versions.take(), transaction.reply_size)
+}
+
+fn is_stateful<S: Service>(ctx: &CommandContext<'_, S>, command: &OwnedCommand) -> bool {
+    let name = ctx.registry.find(&command.arguments()).spec.name;
+    // These decide how the transaction itself is tracked and answered.
+    let is_for_transaction = matches!(name, "client|caching" | "client|tracking" | "client|reply");
+    let is_listed =
+        name.split_once('|').is_some_and(|(parent, _)| STATEFUL_COMMANDS.contains(&parent));
+    is_listed && !is_for_transaction
+}
+
+/// Returns a future that runs a command when it is first polled.
+fn execute_later<S: Service>(
+    ctx: &CommandContext<'_, S>,
+    command: OwnedCommand,
+) -> impl Future<Output = Reply> + use<S> {
+    let shared = Rc::clone(ctx.shared);
+    let registry = Rc::clone(ctx.registry);
+    let client = Rc::clone(ctx.client);
+    let mut session = Session {
+        keyspace: ctx.session.keyspace,
+        keyspace_choice: ctx.session.keyspace_choice.clone(),
+        protocol: ctx.session.protocol,
+        ..Session::default()
+    };
+
+    async move {
+        let arguments = command.arguments();
+        let outcome = registry.find(&arguments).parse(&arguments).run(&mut CommandContext {
+            shared: &shared,
+            registry: &registry,
+            client: &client,
+            session: &mut session,
+            arguments: &arguments,
+            exec: None,
+        });
+        if session.closing {
+            client.close(CloseReason::Killed);
+        }
+
+        match outcome {
+            Outcome::Reply(reply) => reply,
+            Outcome::Encoded(encoded) => decoded(&encoded),
+            Outcome::Pending { reply, .. } => reply.await,
+            Outcome::Hold(_) | Outcome::Nothing => Reply::error(NOT_ALLOWED_IN_MULTI),
+        }
+    }
 }
 
 /// Returns `None` if the command has added itself to `exec`.

@@ -32,7 +32,7 @@ impl Default for InitialKeyspace {
 }
 
 /// How a connection's keyspace is chosen.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(crate) enum KeyspaceChoice {
     /// No setting names one, so it is `default`.
     #[default]

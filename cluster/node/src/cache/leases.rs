@@ -48,7 +48,7 @@ impl LocalCache {
                 Ok(found) => {
                     self.leases.borrow_mut().answer(command, found, true, bytes_max, counters)
                 }
-                Err(EvalError::Rejected(text)) => Reply::error(text),
+                Err(EvalError::Rejected(text) | EvalError::PastLimit(text)) => Reply::error(text),
                 Err(EvalError::NeedValues(_)) => not_in_memory(),
             };
         }

@@ -23,7 +23,9 @@ use super::properties::{
 };
 use super::registry::{self, Action, DataCommand};
 use super::scatter::Merge;
-use crate::evaluation::{Done, EvalResult, Evaluation, REPLY_SIZE_MAX, View, rejected, value_size};
+use crate::evaluation::{
+    Done, EvalResult, Evaluation, REPLY_SIZE_MAX, View, past_limit, rejected, value_size,
+};
 use crate::long_work;
 use crate::types::collection::Kind;
 use crate::types::string::string_size_max;
@@ -242,9 +244,10 @@ impl<'a> Invocation<'a> {
         Some(self.row.returned_count?(self.arguments.skip(1)))
     }
 
-    /// Returns whether the command is a write that replies with elements.
+    /// Returns whether the command may reply with elements that it removes. A stream keeps those that it
+    /// delivers.
     pub(crate) fn is_pop(&self) -> bool {
-        self.is_write() && self.row.returned_count.is_some()
+        self.is_write() && self.row.returned_count.is_some() && self.row.kind != Some(Kind::Stream)
     }
 
     pub(crate) fn merge(&self) -> Option<Merge> {
@@ -301,9 +304,9 @@ impl<'a> Invocation<'a> {
         evaluation.events.put = self.row.events;
         let refusal = self.check_string_size(string_size_max(view.chunking().strings));
         let result = match refusal {
-            Some(refusal) => Ok(refusal),
-            None if long_work::allows(self.known_work(view)) => self.run(&mut evaluation),
-            None => Err(rejected(long_work::STOPPED)),
+            Some(Reply::Error(text)) => Err(past_limit(text)),
+            _ if long_work::allows(self.known_work(view)) => self.run(&mut evaluation),
+            _ => Err(rejected(long_work::STOPPED)),
         };
         evaluation.finish(result)
     }
@@ -313,7 +316,7 @@ impl<'a> Invocation<'a> {
         match handler(evaluation, self.arguments.skip(1))? {
             // Strings are checked before they are read.
             reply if self.has(RETURNS_STRINGS) || value_size(&reply) <= REPLY_SIZE_MAX => Ok(reply),
-            _ => Err(rejected(format!(
+            _ => Err(past_limit(format!(
                 "ERR the reply would be more than {REPLY_SIZE_MAX} bytes: use a scan or smaller ranges"
             ))),
         }

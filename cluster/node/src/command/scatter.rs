@@ -1,8 +1,7 @@
 //! Scatter-gather for multi-key commands: splits a command by shard and merges the replies.
 //!
-//! The parts run independently, so `MGET`, `MSET`, `DEL`, `EXISTS` and `TOUCH` are atomic within a
-//! shard but not across shards. Commands that must be atomic (`MSETNX`, `RENAME`, `RENAMENX`,
-//! `COPY`) are not split.
+//! The parts run independently, so the caller must check that those of a read saw one state. It runs a write as
+//! a transaction instead, wherever the keyspace has those.
 
 use std::collections::BTreeMap;
 

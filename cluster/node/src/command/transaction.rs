@@ -123,9 +123,7 @@ impl Transaction {
                 buffer.usage.check_work(destination)?;
             }
             buffer.usage.check_memory(destination)?;
-            let is_apart = matches!(destination, Destination::Memory { .. })
-                && statement.command().is_some_and(|command| command.is_on_collections());
-            buffer.usage.add_reply(&reply, is_apart).map(|()| reply)
+            buffer.usage.add_reply(&reply).map(|()| reply)
         });
 
         let (Ok(reply) | Err(reply)) = replies.collect::<Result<_, _>>().map(Reply::Array);

@@ -46,10 +46,11 @@ pub(crate) fn value_size(value: &Reply) -> usize {
 
 /// Returns the error for a reply that would exceed `REPLY_SIZE_MAX`.
 pub(crate) fn reply_too_large() -> Reply {
-    Reply::error(format!(
-        "ERR the reply would be more than {REPLY_SIZE_MAX} bytes: ask for fewer keys at \
-         once"
-    ))
+    Reply::error(reply_too_large_text())
+}
+
+pub(crate) fn reply_too_large_text() -> String {
+    format!("ERR the reply would be more than {REPLY_SIZE_MAX} bytes: ask for fewer keys at once")
 }
 
 pub(crate) fn write_too_large(size: usize) -> Reply {

@@ -14,7 +14,9 @@ use self::events::{Event, WriteEvents};
 use self::hidden_keys::is_hidden;
 pub(crate) use self::limits::SPARSE_SIZE_MAX;
 pub use self::limits::{REPLY_SIZE_MAX, STRING_SIZE_MAX};
-pub(crate) use self::limits::{VALUE_FRAMING_SIZE, reply_too_large, value_size, write_too_large};
+pub(crate) use self::limits::{
+    VALUE_FRAMING_SIZE, reply_too_large, reply_too_large_text, value_size, write_too_large,
+};
 pub use self::view::{Chunking, Seen, View};
 pub(crate) use self::write::{ChunkPart, Update, Updates, Write};
 pub(crate) use self::written_bytes::WrittenBytes;
@@ -45,6 +47,8 @@ pub(crate) struct Done<'a> {
     pub(crate) reads: Reads<'a>,
     /// The bytes that the command has read of collections.
     pub(crate) processed: usize,
+    /// The reply is an `EvalError::PastLimit`.
+    pub(crate) is_past_limit: bool,
     events: WriteEvents,
 }
 
@@ -118,19 +122,23 @@ impl<'v, 'a> Evaluation<'v, 'a> {
         let Evaluation { writes, reads, events, .. } = self;
         let processed = self.read_size.map_or(0, |it| it.get());
         let reserved = || {
-            rejected(
+            past_limit(
                 "ERR the key starts with bytes that are reserved for the chunks of collections",
             )
         };
         // A handler may have ignored the error.
         let result = if long_work::allows(0) { result } else { Err(rejected(long_work::STOPPED)) };
-        match if self.names_hidden_key { Err(reserved()) } else { result } {
-            Ok(reply) => Ok(Done { reply, writes, reads, processed, events }),
-            Err(EvalError::Rejected(text)) => Ok(Done {
+        let result = if self.names_hidden_key { Err(reserved()) } else { result };
+
+        let is_past_limit = matches!(result, Err(EvalError::PastLimit(_)));
+        match result {
+            Ok(reply) => Ok(Done { reply, writes, reads, processed, is_past_limit, events }),
+            Err(EvalError::Rejected(text) | EvalError::PastLimit(text)) => Ok(Done {
                 reply: Reply::error(text),
                 writes: Updates::new(),
                 reads,
                 processed,
+                is_past_limit,
                 events,
             }),
             Err(EvalError::NeedValues(mut keys)) => {
@@ -218,13 +226,21 @@ impl<'v, 'a> Evaluation<'v, 'a> {
 pub(crate) enum EvalError<'a> {
     /// The command failed. Holds the error text, including the error code.
     Rejected(Cow<'static, str>),
+    /// Like `Rejected`, where Redis would have succeeded. It aborts a whole transaction or script,
+    /// because the other commands may rely on this one.
+    PastLimit(Cow<'static, str>),
     /// The values of these keys must be read from disk first.
     NeedValues(Vec<Cow<'a, [u8]>>),
 }
 
 impl From<CommandError> for EvalError<'_> {
     fn from(error: CommandError) -> Self {
-        rejected(error.to_string())
+        match error {
+            CommandError::KeySize { .. } | CommandError::PatternSize { .. } => {
+                past_limit(error.to_string())
+            }
+            _ => rejected(error.to_string()),
+        }
     }
 }
 
@@ -272,6 +288,10 @@ pub(crate) fn basic_type(value_type: ValueType) -> ValueType {
 
 pub(crate) fn rejected<'a>(text: impl Into<Cow<'static, str>>) -> EvalError<'a> {
     EvalError::Rejected(text.into())
+}
+
+pub(crate) fn past_limit<'a>(text: impl Into<Cow<'static, str>>) -> EvalError<'a> {
+    EvalError::PastLimit(text.into())
 }
 
 /// Fails unless the node has memory for `size` more bytes of the running evaluation.

@@ -1,5 +1,5 @@
-//! `EXEC` and `WATCH`. A transaction over several shards gets a coordinator. Below cluster version 4, or if it
-//! is too large for one, it runs as one transaction in each shard.
+//! `EXEC` and `WATCH`. A transaction over several shards gets a coordinator. Below cluster version 4, it runs as
+//! one transaction in each shard.
 //!
 //! **Invariant.** A transaction that has watched keys is never split.
 
@@ -23,7 +23,6 @@ use crate::command::scatter::{CROSS_SLOT, Plan};
 use crate::command::transaction::Transaction;
 use crate::command::{Invocation, OwnedInvocation, Statement};
 use crate::context::Feature;
-use crate::encoding::refusal::{Limit, Refusal};
 use crate::protocol_events::Subject;
 use crate::request::coordination::{self, single_reply};
 use crate::request::pipeline::{Caller, Kind, PipelineOrder, Slots};
@@ -74,15 +73,7 @@ impl Dispatcher {
                     .await
                     .unwrap_or_else(|error| error);
             }
-            let plain = (transaction.watches.is_empty() && !transaction.has_scripts())
-                .then(|| transaction.clone());
-            let reply = this.run_atomically(id, transaction, caller.clone()).await;
-            let is_too_large =
-                Refusal::decode(&reply) == Some(Refusal::PastLimit(Limit::Transaction));
-            match plain.filter(|_| is_too_large) {
-                Some(plain) => this.run_by_shard(&keyspace, plain, &caller).await.unwrap_or(reply),
-                None => reply,
-            }
+            this.run_atomically(id, transaction, caller).await
         })))
     }
 

@@ -19,7 +19,7 @@ use crate::request::pipeline::Slots;
 pub(crate) enum Division {
     /// Unchanged, in this shard.
     One(u32),
-    /// As independent parts, each with its shard.
+    /// As parts, each with its shard. A write is divided only in a cluster without transactions.
     Many(Vec<(u32, OwnedInvocation)>, Plan),
     /// As a transaction across shards.
     Atomic,
@@ -30,7 +30,7 @@ pub(crate) enum Division {
 pub(crate) fn divide(
     command: &Invocation<'_>,
     mode: ClusterMode,
-    has_coordinator: impl FnOnce() -> bool,
+    has_coordinator: impl Fn() -> bool,
     shard_of: impl Fn(u16) -> u32,
 ) -> Result<(Slots, Division), Reply> {
     let all_slots = RefCell::new(Slots::None);
@@ -47,6 +47,7 @@ pub(crate) fn divide(
         Split::Many { .. } if mode == ClusterMode::Redirect => {
             return Err(ErrorKind::CrossSlot.reply(CROSS_SLOT));
         }
+        Split::Many { .. } if command.is_write() && has_coordinator() => Division::Atomic,
         Split::Many { parts, plan } => {
             let parts = parts.into_iter();
             let parts = parts.map(|part| (part.shard, command.with_arguments(part.command)));

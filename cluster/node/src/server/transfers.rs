@@ -211,7 +211,7 @@ impl Transfer {
         let parts =
             self.node.context.long_work().run_in_turn(decode).await.map_err(
                 |error| match error {
-                    EvalError::Rejected(text) => Reply::error(text),
+                    EvalError::Rejected(text) | EvalError::PastLimit(text) => Reply::error(text),
                     EvalError::NeedValues(_) => unreachable!("decoding reads no key"),
                 },
             )?;

@@ -29,7 +29,8 @@ use self::tree::Tree;
 use self::tree_node::{put_number, take_number};
 use crate::evaluation::events::Events;
 use crate::evaluation::{
-    COMPACT_MARK, EvalError, Evaluation, Update, VALUE_FRAMING_SIZE, basic_type, rejected,
+    COMPACT_MARK, EvalError, Evaluation, Update, VALUE_FRAMING_SIZE, basic_type, past_limit,
+    rejected,
 };
 
 mod branch;
@@ -344,7 +345,7 @@ pub(crate) fn each<'a, I, T>(
 }
 
 fn too_large(kind: Kind, size: usize) -> EvalError<'static> {
-    rejected(format!(
+    past_limit(format!(
         "ERR the {} would take {} bytes or more, at most {VALUE_SIZE_MAX} are allowed with the range \
          partitioner, and in memory below cluster version 4",
         kind.name(),

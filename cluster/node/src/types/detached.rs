@@ -87,7 +87,7 @@ impl View for DetachedValue {
 
 fn describe(error: EvalError<'_>) -> String {
     match error {
-        EvalError::Rejected(text) => text.into_owned(),
+        EvalError::Rejected(text) | EvalError::PastLimit(text) => text.into_owned(),
         EvalError::NeedValues(_) => unreachable!("a detached value is in memory"),
     }
 }

@@ -14,7 +14,7 @@ use super::collection::sparse_string::SparseString;
 use super::collection::{damaged, each};
 use crate::evaluation::{
     Chunking, EvalError, Evaluation, LiveKey, REPLY_SIZE_MAX, SPARSE_SIZE_MAX, STRING_SIZE_MAX,
-    Seen, VALUE_FRAMING_SIZE, View, WrittenBytes, rejected,
+    Seen, VALUE_FRAMING_SIZE, View, WrittenBytes, past_limit, rejected,
 };
 
 /// A change to a string of at most this many bytes rewrites all of it.
@@ -76,7 +76,7 @@ impl<'v, 'a> StringValue<'v, 'a> {
     pub(crate) fn read(&self, range: Range<usize>) -> Result<'a, Cow<'v, [u8]>> {
         let size = range.end.min(self.size()).saturating_sub(range.start);
         if REPLY_SIZE_MAX < size + VALUE_FRAMING_SIZE {
-            return Err(rejected(format!(
+            return Err(past_limit(format!(
                 "ERR the command would read {size} bytes of a string, but a reply has at most \
                  {REPLY_SIZE_MAX}: use GETRANGE or DUMP"
             )));
@@ -206,7 +206,7 @@ impl<'v, 'a> Evaluation<'v, 'a> {
             size += VALUE_FRAMING_SIZE
                 + found.as_ref().map_or(Ok(0), |it| self.string_size(key, it))?;
             if REPLY_SIZE_MAX < size {
-                return Err(rejected("ERR the strings are too large"));
+                return Err(past_limit("ERR the strings are too large"));
             }
             found.map(|it| self.load_string(key, &it)?.all()).transpose().map(&convert)
         });
@@ -249,12 +249,17 @@ impl<'v, 'a> Evaluation<'v, 'a> {
 
     pub(crate) fn check_size(&self, size: usize) -> Result<'a, ()> {
         let Chunking { strings, sparse_strings, .. } = self.view.chunking();
-        match if strings && sparse_strings { SPARSE_SIZE_MAX } else { string_size_max(strings) } {
-            max if size <= max => Ok(()),
-            max => Err(rejected(format!(
-                "ERR string exceeds maximum allowed size: it would be {size} bytes, at most {max} are allowed"
-            ))),
+        let max =
+            if strings && sparse_strings { SPARSE_SIZE_MAX } else { string_size_max(strings) };
+        if size <= max {
+            return Ok(());
         }
+
+        let text = format!(
+            "ERR string exceeds maximum allowed size: it would be {size} bytes, at most {max} are allowed"
+        );
+        // Redis has the highest of these limits too.
+        Err(if size <= SPARSE_SIZE_MAX { past_limit(text) } else { rejected(text) })
     }
 
     fn put_chunked(&mut self, key: &'a [u8], bytes: &[u8], expires_at_ms: u64) -> Result<'a, ()> {

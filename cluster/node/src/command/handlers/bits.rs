@@ -19,7 +19,9 @@ use crate::command::registry::{DataCommand, Handler};
 use crate::diagnostics::buggify::batch_limit;
 use crate::evaluation::events::Event;
 use crate::evaluation::hidden_keys::{CombineRequest, CombinedSource};
-use crate::evaluation::{EvalError, EvalResult, Evaluation, STRING_SIZE_MAX, announce, rejected};
+use crate::evaluation::{
+    EvalError, EvalResult, Evaluation, STRING_SIZE_MAX, announce, past_limit, rejected,
+};
 use crate::types::bitmap::Operator;
 use crate::types::collection::each;
 use crate::types::collection::sparse_string::{DIRECTORY_SPAN, count_ones};
@@ -261,7 +263,7 @@ pub(super) fn combine<'a>(
     let strings = each(operator.distinct_sources(keys.iter()), |key| evaluation.open_string(key))?;
     let total_size: usize = strings.iter().map(StringValue::size).sum();
     if !evaluation.view.chunking().tables && COMBINED_SIZE_MAX < total_size.max(size) {
-        return Err(rejected(format!(
+        return Err(past_limit(format!(
             "ERR the source values are more than {COMBINED_SIZE_MAX} bytes: combine fewer keys at once"
         )));
     }

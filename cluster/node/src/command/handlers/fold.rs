@@ -11,7 +11,7 @@ use super::{READS, bits, hyperloglog, spec};
 use crate::command::Invocation;
 use crate::command::properties::{PROCESSES_STRINGS, RETURNS_STRINGS};
 use crate::command::registry::{Action, DataCommand};
-use crate::evaluation::{EvalResult, Evaluation, REPLY_SIZE_MAX, rejected};
+use crate::evaluation::{EvalResult, Evaluation, REPLY_SIZE_MAX, past_limit};
 use crate::types::bitmap::Operator;
 
 const UNION: &str = "union";
@@ -56,7 +56,7 @@ fn fold<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalRes
         }
     };
     if REPLY_SIZE_MAX < value.len() {
-        return Err(rejected(format!(
+        return Err(past_limit(format!(
             "ERR a source in another shard has more than {REPLY_SIZE_MAX} bytes: give the keys the same {{tag}}"
         )));
     }

@@ -9,7 +9,7 @@ use super::collections::count_reply;
 use super::{READS, spec};
 use crate::command::properties::{PROCESSES_STRINGS, RETURNS_STRINGS};
 use crate::command::registry::{Action, DataCommand};
-use crate::evaluation::{EvalResult, Evaluation, rejected};
+use crate::evaluation::{EvalResult, Evaluation, past_limit, rejected};
 use crate::long_work;
 use crate::types::collection::each;
 
@@ -50,7 +50,7 @@ fn lcs<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalResu
     let strings = each(keys, |key| evaluation.open_string(key))?;
     let cell_count = strings[0].size() * strings[1].size();
     if CELL_COUNT_MAX < cell_count {
-        return Err(rejected(format!(
+        return Err(past_limit(format!(
             "ERR the product of the two sizes is {cell_count}, at most {CELL_COUNT_MAX} is allowed"
         )));
     } else if !long_work::allows(cell_count) {

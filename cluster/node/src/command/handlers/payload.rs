@@ -8,7 +8,7 @@ use evenkeel_wire::resp;
 
 use super::dump::KINDS;
 use super::restore::{PartBuilder, StringParts};
-use crate::evaluation::{EvalError, announce, rejected};
+use crate::evaluation::{EvalError, announce, past_limit, rejected};
 use crate::long_work;
 use crate::types::collection::{Kind, Result};
 
@@ -175,7 +175,7 @@ pub(super) fn bad_data(cause: impl std::fmt::Display) -> EvalError<'static> {
 }
 
 fn too_large(size_max: usize) -> EvalError<'static> {
-    rejected(format!("ERR the value needs more than {size_max} bytes: use `evenkeel import`"))
+    past_limit(format!("ERR the value needs more than {size_max} bytes: use `evenkeel import`"))
 }
 
 impl Part {

@@ -136,7 +136,7 @@ impl Parts {
             let missing = match collection.export(ranks) {
                 Ok(elements) => return collection.with_expiries(elements).ok(),
                 Err(EvalError::NeedValues(keys)) => keys,
-                Err(EvalError::Rejected(_)) => return None,
+                Err(EvalError::Rejected(_) | EvalError::PastLimit(_)) => return None,
             };
             drop(collection);
 
@@ -177,7 +177,7 @@ pub fn large_string(root: &Entry<'_>, read_chunk: &ReadChunk<'_>) -> Option<Vec<
                     value.chunks.insert(key.into_owned(), chunk);
                 }
             }
-            Err(EvalError::Rejected(_)) => return None,
+            Err(EvalError::Rejected(_) | EvalError::PastLimit(_)) => return None,
         }
     }
     Some(bytes)

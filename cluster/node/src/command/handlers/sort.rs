@@ -14,7 +14,7 @@ use super::{ADDS, READS, spec};
 use crate::command::properties::{HAS_PATTERNS, Properties, only_if};
 use crate::command::registry::{Action, DataCommand};
 use crate::evaluation::events::Event;
-use crate::evaluation::{EvalResult, Evaluation, rejected};
+use crate::evaluation::{EvalResult, Evaluation, past_limit, rejected};
 use crate::types::collection::Kind;
 
 #[rustfmt::skip] // One row per line.
@@ -125,7 +125,7 @@ fn sort<'a>(
     let key = argument(arguments, 0)?;
     let mut options = Options::parse(arguments, may_store)?;
     if options.has_patterns() && ARGUMENT_COUNT_MAX < arguments.count() {
-        return Err(rejected(format!(
+        return Err(past_limit(format!(
             "ERR SORT with patterns takes at most {ARGUMENT_COUNT_MAX} arguments"
         )));
     } else if options.has_patterns() {

@@ -28,8 +28,8 @@ use crate::command::scatter::Merge;
 use crate::encoding::refusal::UnreadString;
 use crate::evaluation::events::Event;
 use crate::evaluation::{
-    EvalError, EvalResult, Evaluation, REPLY_SIZE_MAX, VALUE_FRAMING_SIZE, WrittenBytes, rejected,
-    reply_too_large,
+    EvalError, EvalResult, Evaluation, REPLY_SIZE_MAX, VALUE_FRAMING_SIZE, WrittenBytes,
+    past_limit, rejected, reply_too_large_text,
 };
 use crate::types::string::StringValue;
 
@@ -118,7 +118,7 @@ fn get<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalResu
     let string = evaluation.open_string(key)?;
     if REPLY_SIZE_MAX < string.size() + VALUE_FRAMING_SIZE {
         let stamp = stamp_of(evaluation, key, &string).unwrap_or(0);
-        return Err(rejected(UnreadString { size: string.size(), stamp }.to_string()));
+        return Err(past_limit(UnreadString { size: string.size(), stamp }.to_string()));
     }
     bulk_or_null(&string)
 }
@@ -320,7 +320,7 @@ fn incr_by_float<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -
 
 fn m_get<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalResult<'a> {
     let values = evaluation.read_strings(arguments.iter(), |it| it.map_or(Reply::Null, bulk))?;
-    Ok(values.map_or_else(reply_too_large, Reply::Array))
+    values.map(Reply::Array).ok_or_else(|| past_limit(reply_too_large_text()))
 }
 
 fn m_set<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalResult<'a> {

@@ -37,6 +37,13 @@ enum Call<'a> {
     Server(Command<'a>),
 }
 
+/// Why a call was not parsed, with the text of the error.
+enum Invalid {
+    Command(String),
+    /// See `EvalError::PastLimit`.
+    PastLimit(String),
+}
+
 struct ScriptHost<'a, 'b> {
     buffer: &'a mut Buffer<'b>,
     script: &'a Script,
@@ -92,7 +99,11 @@ impl Host for ScriptHost<'_, '_> {
         let arguments = Arguments::from_bytes(&words);
         let call = match parse(&arguments) {
             Ok(call) => call,
-            Err(text) => return Some(Reply::Error(text)),
+            Err(Invalid::Command(text)) => return Some(Reply::Error(text)),
+            Err(Invalid::PastLimit(text)) => {
+                self.abort = Some(Reply::Error(text));
+                return None;
+            }
         };
         if let Err(reason) = self.check(&words, &call) {
             return Some(self.deny(reason));
@@ -116,7 +127,10 @@ impl Host for ScriptHost<'_, '_> {
 
     fn allows(&self, words: Vec<Bytes>) -> Reply {
         let allows = |call: Call<'_>| Reply::Boolean(self.check(&words, &call).is_ok());
-        parse(&Arguments::from_bytes(&words)).map_or_else(Reply::Error, allows)
+        match parse(&Arguments::from_bytes(&words)) {
+            Ok(call) => allows(call),
+            Err(Invalid::Command(text) | Invalid::PastLimit(text)) => Reply::Error(text),
+        }
     }
 }
 
@@ -159,14 +173,14 @@ impl ScriptHost<'_, '_> {
                 let (_, keys) = self.script.scan(self.buffer, &all)?;
                 Ok(Reply::Array(keys.into_iter().map(Reply::Bulk).collect()))
             }
-            _ => Ok(Reply::error(format!("{NOT_ALLOWED}: it accesses every shard"))),
+            _ => Err(Reply::error(format!("{NOT_ALLOWED}: it accesses every shard"))),
         }
     }
 
     fn execute(&mut self, command: &Invocation<'_>, words: &[Bytes]) -> Result<Reply, Reply> {
         let Script { source, collections_refusal, .. } = self.script;
         Ok(Reply::Error(if command.database().is_some() {
-            format!("{NOT_ALLOWED} with the option DB")
+            return Err(Reply::error(format!("{NOT_ALLOWED} with the option DB")));
         } else if let Some(request) = command.over_all_keys() {
             return self.list(&request);
         } else if command.is_write() && source.is_read_only {
@@ -199,19 +213,22 @@ impl ScriptHost<'_, '_> {
     /// Goes on past values that are not read yet, so that all of them are fetched together.
     fn sort(&mut self, command: &Invocation<'_>) -> Result<Reply, Reply> {
         let change_count = self.buffer.effects.changes.len();
-        let (Ok(reply) | Err(reply)) = sort::run(command, &mut |words| {
+        let mut denial = None;
+        let reply = sort::run(command, &mut |words| {
             let owned = OwnedInvocation::of(words);
             let part = owned.borrowed();
             // The permission on the target was checked with the command.
-            if !part.is_write() {
-                self.script.rights.check_keys(&part).map_err(|reason| self.deny(reason))?;
+            if !part.is_write()
+                && let Err(reason) = self.script.rights.check_keys(&part)
+            {
+                return Err(denial.insert(self.deny(reason)).clone());
             }
-            let result =
-                self.add_keys(&part).and_then(|()| self.buffer.call_without_prediction(&part));
-            let result = result
-                .and_then(|it| if it.is_error() && part.is_write() { Err(it) } else { Ok(it) });
-            result.inspect_err(|error| self.abort = Some(error.clone()))
+            self.add_keys(&part)?;
+            let reply = self.buffer.call_without_prediction(&part)?;
+            if reply.is_error() && part.is_write() { Err(reply) } else { Ok(reply) }
         });
+        let reply = denial.map_or(reply, Ok)?;
+
         let changes = &mut self.buffer.effects.changes;
         if let Reply::Integer(1..) = reply
             && let Some(mut last) = changes.split_off(change_count).pop()
@@ -219,7 +236,7 @@ impl ScriptHost<'_, '_> {
             last.event = Event::List("sortstore").of(&[]).event;
             changes.push(last);
         }
-        self.abort.take().map_or(Ok(reply), Err)
+        Ok(reply)
     }
 }
 
@@ -234,9 +251,11 @@ pub(super) fn check_shard(buffer: &mut Buffer<'_>, command: &Invocation<'_>) -> 
     )))
 }
 
-fn parse<'a>(arguments: &'a Arguments<'_>) -> Result<Call<'a>, String> {
+fn parse<'a>(arguments: &'a Arguments<'_>) -> Result<Call<'a>, Invalid> {
     if let Some(publication) = publish::parse(arguments) {
-        return publication.map(Call::Publish);
+        // With the right number of arguments, only their size can be wrong.
+        let invalid = if arguments.count() == 3 { Invalid::PastLimit } else { Invalid::Command };
+        return publication.map(Call::Publish).map_err(invalid);
     }
     let call = match Invocation::parse(arguments.list(0)) {
         Some(command) => command.map(Call::Data),
@@ -247,8 +266,11 @@ fn parse<'a>(arguments: &'a Arguments<'_>) -> Result<Call<'a>, String> {
     };
     call.map_err(|error| match error {
         CommandError::Unknown { name, .. } => {
-            format!("ERR Unknown command called from script: '{name}'")
+            Invalid::Command(format!("ERR Unknown command called from script: '{name}'"))
         }
-        _ => error.to_string(),
+        CommandError::KeySize { .. } | CommandError::PatternSize { .. } => {
+            Invalid::PastLimit(error.to_string())
+        }
+        _ => Invalid::Command(error.to_string()),
     })
 }

@@ -13,11 +13,14 @@ use crate::types::collection::Collection;
 /// Runs a command. An error ends the sort, and is its reply.
 type Call<'f> = dyn FnMut(&[&[u8]]) -> Result<Reply, Reply> + 'f;
 
+/// Returns the reply, which may be an error. `Err` ends the transaction.
 pub(super) fn run(command: &Invocation<'_>, call: &mut Call<'_>) -> Result<Reply, Reply> {
     let key = command.keys().next().unwrap_or_default();
     let arguments = command.arguments.skip(1);
-    let options =
-        Options::parse(arguments, true).map_err(|error| Reply::error(error.to_string()))?;
+    let options = match Options::parse(arguments, true) {
+        Ok(options) => options,
+        Err(error) => return Ok(Reply::error(error.to_string())),
+    };
 
     let [offset, count] = [options.limit.0, options.limit.1].map(|it| it.to_string().into_bytes());
     let direction: &[u8] = if options.is_descending { b"DESC" } else { b"ASC" };
@@ -33,7 +36,10 @@ pub(super) fn run(command: &Invocation<'_>, call: &mut Call<'_>) -> Result<Reply
             .map(|name| Ok((look_up(options.by.unwrap_or(b"#"), &name, call)?, name)));
         let sorted =
             options.order(weighted.collect::<Result<_, Reply>>()?, |it| (it.0.as_deref(), &it.1));
-        names = sorted.map_err(Reply::error)?.into_iter().map(|it| it.1).collect();
+        names = match sorted {
+            Ok(sorted) => sorted.into_iter().map(|it| it.1).collect(),
+            Err(text) => return Ok(Reply::error(text)),
+        };
     }
 
     let patterns = if options.gets.is_empty() { &[&b"#"[..]][..] } else { &options.gets };

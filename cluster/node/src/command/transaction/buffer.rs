@@ -228,6 +228,10 @@ impl<'a> Buffer<'a> {
             }
         }
 
+        if done.is_past_limit {
+            return Err(done.reply);
+        }
+
         if self.environment.wants_changes {
             done.changes().for_each(|change| self.add_change(change));
         }

@@ -2,6 +2,7 @@
 //! and evaluation blocks the node's only thread.
 
 use evenkeel_engine::limits::RECORD_PAYLOAD_SIZE_MAX;
+use evenkeel_wire::limits::FRAME_BODY_SIZE_MAX;
 use evenkeel_wire::reply::Reply;
 use evenkeel_wire::table::FLAG_FAST;
 
@@ -10,9 +11,7 @@ use crate::command::Invocation;
 use crate::command::properties::CONSUMES;
 use crate::encoding::refusal::Limit;
 use crate::evaluation::hidden_keys::is_chunk;
-use crate::evaluation::{
-    Done, REPLY_SIZE_MAX, VALUE_FRAMING_SIZE, reply_too_large, value_size, write_too_large,
-};
+use crate::evaluation::{Done, REPLY_SIZE_MAX, reply_too_large, value_size, write_too_large};
 use crate::types::collection::Kind;
 
 const MIB: usize = 1024 * 1024;
@@ -26,6 +25,11 @@ const COPIED_SIZE_MAX: usize = 4096 * MIB;
 const UNWATCHED_SIZES_MAX: [usize; 2] = [256 * MIB, HELD_SIZE_MAX];
 /// In memory, the new values may have this size even if the keyspace's budget is smaller.
 const HELD_SIZE_MIN: usize = 64 * MIB;
+/// The replies to all statements, with their framing.
+const REPLIES_SIZE_MAX: usize = REPLY_SIZE_MAX + MIB / 2;
+
+const _: () =
+    assert!(REPLIES_SIZE_MAX < FRAME_BODY_SIZE_MAX, "a reply that was accepted can be forwarded");
 
 /// A worker's script records a lock or a result for its job. A full keyspace admits this much of that.
 const JOB_RECORD_SIZE: isize = 2048;
@@ -47,8 +51,7 @@ pub(super) struct Usage {
     /// The last value of each key, without chunks.
     held: usize,
     held_chunks: usize,
-    /// In memory, replies with elements have a limit of their own.
-    replies: [usize; 2],
+    replies: usize,
     /// What the commands may have added, less `JOB_RECORD_SIZE` for each consumed job.
     growth: isize,
 }
@@ -104,10 +107,9 @@ impl Usage {
         })
     }
 
-    pub(super) fn add_reply(&mut self, reply: &Reply, is_apart: bool) -> Result<(), Reply> {
-        let size = &mut self.replies[usize::from(is_apart)];
-        *size += value_size(reply) - VALUE_FRAMING_SIZE;
-        if REPLY_SIZE_MAX < *size { Err(reply_too_large()) } else { Ok(()) }
+    pub(super) fn add_reply(&mut self, reply: &Reply) -> Result<(), Reply> {
+        self.replies += value_size(reply);
+        if REPLIES_SIZE_MAX < self.replies { Err(reply_too_large()) } else { Ok(()) }
     }
 
     /// Checks the work of a transaction that has no script, and so no time limit.

@@ -24,7 +24,9 @@ impl Draft<'_> {
                     self.lookup = Some(Box::new(found));
                     Ok(Reply::Null)
                 }
-                Err(EvalError::Rejected(text)) => Ok(Reply::error(text)),
+                Err(EvalError::Rejected(text) | EvalError::PastLimit(text)) => {
+                    Ok(Reply::error(text))
+                }
                 Err(EvalError::NeedValues(keys)) => Err(Missing::Values(
                     keys.iter().map(|key| Bytes::copy_from_slice(key)).collect(),
                 )),

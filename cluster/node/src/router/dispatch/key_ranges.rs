@@ -130,6 +130,9 @@ impl Router {
         if let Task::Command(owned) = task {
             let command = owned.borrowed();
             divided = command.split(locate);
+            if matches!(divided, Split::Many { .. }) && command.is_write() && self.coordinates() {
+                divided = Split::Refused(Reply::Null);
+            }
             match divided {
                 Split::Refused(_) => (),
                 Split::Many { .. }

@@ -19,7 +19,7 @@ use super::{Result, damaged, id_of};
 use crate::diagnostics::buggify::batch_limit;
 use crate::evaluation::{
     ChunkPart, Chunking, EvalError, Evaluation, Seen, Update, View, WrittenBytes, announce,
-    hidden_keys, rejected,
+    hidden_keys, past_limit, rejected,
 };
 use crate::long_work;
 
@@ -380,7 +380,7 @@ impl<'v, 'a> Chunks<'v, 'a> {
                 Err(rejected(long_work::STOPPED))
             };
         }
-        Err(rejected(format!(
+        Err(past_limit(format!(
             "ERR the command would process more than {} bytes of elements: use a scan or smaller ranges",
             size_max()
         )))
@@ -426,7 +426,9 @@ impl<'v, 'a> Chunks<'v, 'a> {
 
     fn write_typed(&mut self, bytes: Vec<u8>, value_type: ValueType) -> Result<u64> {
         if CHUNK_SIZE_MAX < bytes.len() {
-            return Err(rejected("ERR the members have too long a prefix in common: shorten them"));
+            return Err(past_limit(
+                "ERR the members have too long a prefix in common: shorten them",
+            ));
         }
         let id = *self.id.get_or_insert_with(|| {
             let id = evenkeel_runtime::random_u64();

@@ -27,7 +27,7 @@ use super::tree::Tree;
 use super::tree_node::{put_number, put_sized, take_number};
 use super::{Collection, Kind, Result, damaged, each, too_large};
 use crate::diagnostics::observe::digest;
-use crate::evaluation::rejected;
+use crate::evaluation::past_limit;
 
 /// Up to this length, `all` has the order that clients know from small collections in Redis.
 const ORDERED_LEN_MAX: usize = 512;
@@ -245,7 +245,7 @@ impl<'v, 'a> Collection<'v, 'a> {
         let mut elements = elements.into_iter();
         while let Some(compact) = &mut self.compact {
             let Some(element) = elements.next() else { return Ok(()) };
-            Collection::check_element_size(element.len()).map_err(rejected)?;
+            Collection::check_element_size(element.len()).map_err(past_limit)?;
             compact.insert(rank, element)?;
             (rank, self.is_changed) = (rank + 1, true);
             if compact.is_too_large() {
@@ -471,7 +471,7 @@ impl<'v, 'a> Collection<'v, 'a> {
     }
 
     pub(super) fn admit(&mut self, size: usize) -> Result<()> {
-        Collection::check_element_size(size).map_err(rejected)?;
+        Collection::check_element_size(size).map_err(past_limit)?;
         (self.is_changed, self.element_size_max) = (true, self.element_size_max.max(size));
         Ok(())
     }

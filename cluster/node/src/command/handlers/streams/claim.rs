@@ -4,7 +4,7 @@ use evenkeel_wire::arguments::List;
 use evenkeel_wire::reply::Reply;
 
 use super::entry_reply;
-use super::groups::{DELIVERY_SIZE_MAX, Member, open_group, shown};
+use super::groups::{Member, open_group, shown};
 use super::ids::{id_reply, parse_id, parse_interval};
 use super::read::first;
 use crate::command::handlers::arguments::{argument, at_least, integer, keyword};
@@ -16,6 +16,8 @@ const COUNT_DEFAULT: usize = 100;
 /// `XAUTOCLAIM` examines this many pending entries for each that it may return.
 const EXAMINED_PER_RESULT: usize = 10;
 const EXAMINED_COUNT_MAX: usize = 10_000;
+/// `XAUTOCLAIM` takes no further entry beyond this size in bytes, and returns its cursor.
+const CLAIMED_SIZE_MAX: usize = 512 * 1024;
 
 #[derive(Default)]
 struct Claim {
@@ -195,7 +197,7 @@ pub(super) fn claim_idle<'a>(
         if let Verdict::Take { reply, .. } = &verdict {
             size += value_size(reply) + member.consumer.name.len();
         }
-        if DELIVERY_SIZE_MAX < size && result_count != 0 {
+        if CLAIMED_SIZE_MAX < size && result_count != 0 {
             cursor = Some(id);
             return Ok(());
         }

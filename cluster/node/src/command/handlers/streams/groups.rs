@@ -9,14 +9,12 @@ use super::ids::{parse_bound, parse_id};
 use crate::command::handlers::arguments::{argument, integer, keyword};
 use crate::command::handlers::collections::{count_reply, count_true};
 use crate::evaluation::events::{Event, Events};
-use crate::evaluation::{EvalError, EvalResult, Evaluation, rejected};
+use crate::evaluation::{EvalError, EvalResult, Evaluation, past_limit, rejected};
 use crate::types::collection::Kind::Stream;
 use crate::types::collection::consumer_groups::{Consumer, Group};
 use crate::types::collection::stream::{Id, State};
 use crate::types::collection::{Collection, Result, each};
 
-/// A delivery takes no further entry beyond this size in bytes, because its reply is logged.
-pub(super) const DELIVERY_SIZE_MAX: usize = 512 * 1024;
 /// A consumer that gets no entries causes at most one write in this time.
 const SEEN_INTERVAL_MS: u64 = 100;
 const SHOWN_SIZE_MAX: usize = 256;
@@ -285,7 +283,7 @@ fn parse_options(arguments: List<'_>, names: &[&'static str]) -> Result<(bool, O
 fn new_name(name: &[u8]) -> Result<Bytes> {
     match name.len() {
         ..=KEY_SIZE_MAX => Ok(Bytes::copy_from_slice(name)),
-        size => Err(rejected(format!(
+        size => Err(past_limit(format!(
             "ERR the name of a group or consumer is {size} bytes, at most {KEY_SIZE_MAX} are allowed"
         ))),
     }

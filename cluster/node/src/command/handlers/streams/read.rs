@@ -1,6 +1,7 @@
 //! One attempt of `XREAD` or `XREADGROUP`; see `blocking`.
 //!
-//! A reply ends early at a size limit, so that a reader without `COUNT` can work off any backlog.
+//! **Invariant.** A reply has all entries that were asked for, or is an error. A reader could not tell a shorter
+//! one from the end of the stream.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -9,17 +10,15 @@ use evenkeel_wire::arguments::List;
 use evenkeel_wire::command::CommandError;
 use evenkeel_wire::reply::Reply;
 
-use super::groups::{Counter, DELIVERY_SIZE_MAX, Member, open_group};
+use super::groups::{Counter, Member, open_group};
 use super::ids::{id_reply, parse_id};
 use super::{entries_reply, entry_reply};
 use crate::command::handlers::arguments::{argument, integer, keyword};
-use crate::evaluation::{EvalResult, Evaluation, rejected};
+use crate::evaluation::{EvalResult, Evaluation, REPLY_SIZE_MAX, past_limit, rejected};
 use crate::types::collection::Kind::Stream;
 use crate::types::collection::stream::{Entry, Id};
 use crate::types::collection::{Collection, Result, each};
 
-/// Like `DELIVERY_SIZE_MAX`, for `XREAD`.
-const READ_SIZE_MAX: usize = 8 * 1024 * 1024;
 /// This many entries are read together even if they may be too large for the reply.
 const STEP_LEN_MIN: usize = 8;
 const IN_GROUP_READ: &str = " in XREADGROUP with GROUP option";
@@ -36,15 +35,10 @@ pub(crate) struct Read<'a> {
     keys: Range<usize>,
 }
 
-/// The bytes of a reply. Each stream gets an equal share, or one larger entry if that fits.
+/// Counts the bytes of a reply, so that one which is too large fails before all of it is read.
+#[derive(Default)]
 struct Budget {
-    total: usize,
-    share: usize,
     used: usize,
-    /// What an entry counts beyond its size in the reply.
-    overhead: usize,
-    /// The latest stream has entries for which the others have left too little space.
-    is_exceeded: bool,
 }
 
 impl<'a> Read<'a> {
@@ -95,7 +89,7 @@ impl<'a> Read<'a> {
 }
 
 impl Budget {
-    /// Reads the first items with these ranks that fit into a share, and at least one unless `is_exceeded`.
+    /// Reads the items with these ranks.
     fn take<'v, 'a, T>(
         &mut self,
         stream: &mut Collection<'v, 'a>,
@@ -103,29 +97,20 @@ impl Budget {
         read: impl Fn(&mut Collection<'v, 'a>, Range<usize>) -> Result<Vec<T>>,
         size_of: impl Fn(&T) -> usize,
     ) -> Result<Vec<T>> {
-        self.is_exceeded = self.total <= self.used && !ranks.is_empty();
-        if self.is_exceeded {
-            return Ok(Vec::new());
-        }
         let mut taken = Vec::new();
-        let before = self.used;
-        let limit = self.total.min(self.used + self.share);
-        while !ranks.is_empty() && (taken.is_empty() || self.used < limit) {
-            let len = STEP_LEN_MIN.max((limit - self.used) / stream.element_size_max().max(1));
-            let step = first(ranks.clone(), len);
+        while !ranks.is_empty() {
+            let fitting_count = (REPLY_SIZE_MAX - self.used) / stream.element_size_max().max(1);
+            let step = first(ranks.clone(), STEP_LEN_MIN.max(fitting_count));
             ranks.start = step.end;
-            for item in read(stream, step)? {
-                let used = self.used + size_of(&item) + self.overhead;
-                if limit < used && !taken.is_empty() {
-                    return Ok(taken);
-                }
-                self.used = used;
-                self.is_exceeded = before != 0 && self.total < used;
-                if self.is_exceeded {
-                    return Ok(taken);
-                }
-                taken.push(item);
+
+            let items = read(stream, step)?;
+            self.used += items.iter().map(&size_of).sum::<usize>();
+            if REPLY_SIZE_MAX < self.used {
+                return Err(past_limit(format!(
+                    "ERR the reply would be more than {REPLY_SIZE_MAX} bytes: ask for fewer entries with COUNT"
+                )));
             }
+            taken.extend(items);
         }
         Ok(taken)
     }
@@ -145,26 +130,13 @@ pub(super) fn read<'a>(
     has_group: bool,
 ) -> EvalResult<'a> {
     let read = Read::parse(arguments, has_group)?;
-    read_streams(evaluation, arguments, &read, read.keys.clone())
-}
-
-fn read_streams<'a>(
-    evaluation: &mut Evaluation<'_, 'a>,
-    arguments: List<'a>,
-    read: &Read<'a>,
-    keys: Range<usize>,
-) -> EvalResult<'a> {
-    let total = if read.member.is_some() { DELIVERY_SIZE_MAX } else { READ_SIZE_MAX };
-    let overhead = read.member.map_or(0, |(_, consumer)| consumer.len());
-    let mut budget =
-        Budget { total, share: total / keys.len(), used: 0, overhead, is_exceeded: false };
+    let mut budget = Budget::default();
 
     // A key may be named twice, so each stream is opened once and saved at the end.
     let mut members = BTreeMap::new();
     let mut active = BTreeSet::new();
-    let mut left_out = Vec::new();
 
-    let replies = each(keys, |at| {
+    let replies = each(read.keys.clone(), |at| {
         let key = argument(arguments, at)?;
         let id = argument(arguments, at + read.keys.len())?;
         let entries = if let Some((group, consumer)) = read.member {
@@ -177,7 +149,7 @@ fn read_streams<'a>(
                 Some(id) => {
                     Some(redeliver(&mut member, id, read.count, &mut budget, evaluation.now_ms)?)
                 }
-                None => deliver(&mut member, read, &mut budget, evaluation.now_ms)?
+                None => deliver(&mut member, &read, &mut budget, evaluation.now_ms)?
                     .inspect(|_| active.extend((!read.is_acknowledged).then_some(key))),
             };
             members.insert(key, member);
@@ -185,19 +157,8 @@ fn read_streams<'a>(
         } else {
             read_after(&mut evaluation.open(key, Stream)?, id, read.count, &mut budget)?
         };
-        left_out.extend(budget.is_exceeded.then_some(at));
-        Ok(entries
-            .filter(|_| !budget.is_exceeded)
-            .map(|entries| Reply::Array(vec![Reply::bulk(key), entries])))
+        Ok(entries.map(|entries| Reply::Array(vec![Reply::bulk(key), entries])))
     })?;
-
-    // Half of the time, one such stream is read instead, so that busy streams before it cannot starve it.
-    if !left_out.is_empty()
-        && let Some(&at) =
-            left_out.get(evaluation.view.random_seed() as usize % (2 * left_out.len()))
-    {
-        return read_streams(evaluation, arguments, read, at..at + 1);
-    }
 
     each(members, |(key, member)| member.save(evaluation, active.contains(key)))?;
     let replies = Vec::from_iter(replies.into_iter().flatten());
