@@ -1,4 +1,4 @@
-about: All keys are listed and flushed, key by key, while others append to them and leaders change.
+about: All keys are listed and flushed while others append to them and leaders change.
 nodes: 3
 lasts: 12s
 clients: 2

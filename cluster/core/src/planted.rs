@@ -405,8 +405,12 @@ planted_bugs! {
     AbortedTransactionCommits => "node/aborted-transaction-commits",
     /// The primary shard forgets a decision while another shard still has the intent.
     DecisionForgottenEarly => "node/decision-forgotten-early",
-    /// The parts of an `MGET` ignore recent transactions.
+    /// The parts of an `MGET` ignore recent writes.
     ScatteredReadNotIsolated => "node/scattered-read-not-isolated",
+    /// Writes go on while `KEYS` or `DBSIZE` visits the shards.
+    ListingNotPaused => "node/listing-not-paused",
+    /// `FLUSHDB` empties one shard after the other.
+    FlushShardByShard => "node/flush-shard-by-shard",
     /// The snapshots of a keyspace are opened while transactions commit.
     BackupIgnoresTransactions => "node/backup-ignores-transactions",
 

@@ -98,6 +98,8 @@ pub struct AppliedEntry<'a> {
     pub survives_checkpoint: bool,
     /// The operations, if the entry is a write that took effect. Only then are the next fields set.
     pub batch: Option<&'a Batch<'a>>,
+    /// It has removed all keys of the shard.
+    pub is_flush: bool,
     /// The session and the sequence number, if the write has them.
     pub request: Option<(u64, u64)>,
     pub record: Option<transaction::Record>,

@@ -157,6 +157,8 @@ pub const VERSION_SERVERS: u32 = 6;
 pub const VERSION_QUIET_SLOTS: u32 = 6;
 /// The cluster version from which a node stores how far the logs of its peers were durable.
 pub const VERSION_PEER_LENGTHS: u32 = 7;
+/// The cluster version from which a flush is one log record, and a coordinator can lock all keys of a cache.
+pub const VERSION_WHOLE_KEYSPACE: u32 = 7;
 /// The highest cluster version that this release supports.
 pub const VERSION_SUPPORTED: u32 = 7;
 

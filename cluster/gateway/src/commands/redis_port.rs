@@ -181,7 +181,8 @@ async fn count_keys(node: &Rc<Node>, own_name: &str, keyspace: &mut KeyspaceInfo
     if leads_all || keyspace.mode == Mode::MultiMaster {
         return;
     }
-    let count = node.parse_and_invoke(keyspace.number, &[b"DBSIZE"], &PipelineOrder::default());
+    let count =
+        node.parse_and_invoke(keyspace.number, &[b"DBSIZE"], &PipelineOrder::for_estimates());
     if let Reply::Integer(count) = count.reply().await {
         let status = &mut keyspace.status;
         let count = count.unsigned_abs();

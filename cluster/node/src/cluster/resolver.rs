@@ -59,7 +59,7 @@ impl Resolver {
         let timeout_ms = lock_timeout(self.context.config().request_timeout).as_millis() as u64;
         for number in self.context.groups() {
             let mut group = self.groups.get_mut(number);
-            group.tick_locks(timeout_ms);
+            group.tick_locks(self.context.config());
             group.expire_fill_leases();
             let all = &group.machine().transactions;
             if !group.is_leader() || all.intents().is_empty() && all.decisions().is_empty() {

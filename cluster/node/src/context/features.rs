@@ -5,6 +5,7 @@ use evenkeel_core::placement::catalog::{
     VERSION_LARGE_VALUES, VERSION_MERGING_TTLS, VERSION_NODE_INDEXES, VERSION_ONE_FAILURE,
     VERSION_PEER_LENGTHS, VERSION_QUIET_SLOTS, VERSION_RUNS, VERSION_SAVE_TRAILER,
     VERSION_SETTINGS, VERSION_SLICED_READS, VERSION_STRING_PAGES, VERSION_WARM_RESTARTS,
+    VERSION_WHOLE_KEYSPACE,
 };
 
 /// A feature that needs a cluster version.
@@ -70,6 +71,8 @@ pub(crate) enum Feature {
     WaitQueues,
     /// A stopping node saves its in-memory keyspaces.
     WarmRestarts,
+    /// A flush is one log record, and a coordinator can lock all keys of a primary-replica keyspace.
+    WholeKeyspace,
     /// A primary sends a large write to its replicas in parts.
     WritesInParts,
 }
@@ -107,6 +110,7 @@ impl Feature {
             Feature::SlicedReads => VERSION_SLICED_READS,
             Feature::StringPages => VERSION_STRING_PAGES,
             Feature::WarmRestarts => VERSION_WARM_RESTARTS,
+            Feature::WholeKeyspace => VERSION_WHOLE_KEYSPACE,
         }
     }
 }

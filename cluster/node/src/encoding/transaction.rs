@@ -1,6 +1,9 @@
 //! What a log entry records of a transaction across shards, as Protocol Buffers.
 
+use std::ops::Range;
+
 use bytes::Bytes;
+use evenkeel_core::placement::slots::SLOT_COUNT;
 use evenkeel_wire::peer::pubsub::Change;
 
 /// A random number that names one attempt at a transaction.
@@ -63,6 +66,19 @@ pub struct Intent {
     /// The size of a large transaction in all shards, or 0.
     #[prost(uint64, tag = "8")]
     pub total_bytes: u64,
+    /// Takes effect when the intent is finished. Its hash slots are locked too.
+    #[prost(message, optional, tag = "9")]
+    pub flush: Option<Flush>,
+}
+
+/// Removes all keys of a shard. Needs cluster version 7.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct Flush {
+    #[prost(uint32, tag = "1")]
+    pub start_slot: u32,
+    /// The hash slot after the shard's last.
+    #[prost(uint32, tag = "2")]
+    pub end_slot: u32,
 }
 
 /// Further writes of an intent, for one more entry. No other entry has their keys.
@@ -81,6 +97,8 @@ pub struct Decision {
     pub participants: Vec<u32>,
     #[prost(uint64, tag = "2")]
     pub time_ms: u64,
+    #[prost(message, optional, tag = "3")]
+    pub flush: Option<Flush>,
 }
 
 #[derive(Clone, PartialEq, Eq, prost::Message)]
@@ -107,7 +125,23 @@ pub(crate) fn grace_ms(total_bytes: u64) -> u64 {
     total_bytes / 4096
 }
 
+impl Flush {
+    pub(crate) fn of(slots: Range<u16>) -> Flush {
+        Flush { start_slot: slots.start.into(), end_slot: slots.end.into() }
+    }
+
+    pub(crate) fn slots(self) -> Range<u16> {
+        let clamp = |slot: u32| slot.min(SLOT_COUNT.into()) as u16;
+        clamp(self.start_slot)..clamp(self.end_slot)
+    }
+}
+
 impl Intent {
+    pub fn locked_slots(&self) -> impl Iterator<Item = u32> {
+        let flushed = self.flush.into_iter().flat_map(Flush::slots);
+        self.slots.iter().copied().chain(flushed.map(u32::from))
+    }
+
     pub fn all_writes(&self) -> impl Iterator<Item = &KeyWrite> {
         self.writes.iter().chain(self.extensions.iter().flat_map(|extension| &extension.writes))
     }

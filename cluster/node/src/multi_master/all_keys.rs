@@ -49,7 +49,10 @@ struct Reader<'a> {
 }
 
 impl ShardReader for Reader<'_> {
-    const CONCURRENCY: usize = 1;
+    /// A multi-master keyspace is consistent only for each key.
+    async fn while_paused(&self, read: impl AsyncFn() -> Reply) -> Reply {
+        read().await
+    }
 
     fn shard_count(&self) -> u16 {
         self.entry.shards.len() as u16

@@ -1,9 +1,10 @@
 //! Commands over all shards of a keyspace: `DBSIZE`, `RANDOMKEY`, `FLUSHDB`, `KEYS` and `SCAN`.
-//! They are not atomic across shards.
+//! All but `SCAN` lock the whole keyspace while they visit more than one.
 //!
 //! In redirect mode a client sends them to every node, so the reads skip the shards that have a
 //! running primary on another node. `FLUSHDB` always covers all shards.
 
+use std::cell::Cell;
 use std::rc::Rc;
 
 use evenkeel_wire::reply::Reply;
@@ -17,9 +18,10 @@ use crate::cache::no_key_range_error;
 use crate::command::scan::Place;
 use crate::command::scatter::Plan;
 use crate::command::{AllKeys, OwnedInvocation};
-use crate::context::now;
+use crate::context::{Feature, now};
 use crate::request::all_keys::{self, ShardReader};
 use crate::request::pipeline::{Caller, Kind, PipelineOrder, Slots};
+use crate::request::split::to_completion;
 
 impl Dispatcher {
     pub(super) fn execute_on_all_keys(
@@ -31,8 +33,7 @@ impl Dispatcher {
         let this = Rc::clone(self);
         let caller = Caller::new(order).queued();
         let entry = order.enter(Kind::Exclusive, Slots::None);
-        Execution::Pending(Box::pin(async move {
-            let _permit = entry.permit().await;
+        let run = async move {
             match owned.borrowed().over_all_keys() {
                 Some(AllKeys::FlushDb | AllKeys::FlushAll) => this.flush(&keyspace, &caller).await,
                 Some(AllKeys::KeyRange(_)) => no_key_range_error(keyspace.cache().name()),
@@ -45,11 +46,32 @@ impl Dispatcher {
                     .await
                 }
             }
+        };
+        Execution::Pending(Box::pin(async move {
+            let _permit = entry.permit().await;
+            to_completion(run).await
         }))
     }
 
-    /// Deletes all keys of a keyspace.
+    /// Deletes all keys of a keyspace. The future must not be dropped.
     pub(super) async fn flush(self: &Rc<Self>, keyspace: &Keyspace, caller: &Caller) -> Reply {
+        if keyspace.shard_count() == 1 || !self.host.context.supports(Feature::WholeKeyspace) {
+            return self.flush_shards(keyspace, caller).await;
+        }
+
+        let has_begun = Cell::new(false);
+        let work = async || {
+            has_begun.set(true);
+            self.flush_shards(keyspace, caller).await
+        };
+        match self.coordinator.with_all_keys_locked(keyspace.shard(0).keyspace, caller, work).await
+        {
+            Err(error) if has_begun.get() => merge(&Plan::AllOk, vec![error, Reply::OK], true),
+            Ok(reply) | Err(reply) => reply,
+        }
+    }
+
+    async fn flush_shards(self: &Rc<Self>, keyspace: &Keyspace, caller: &Caller) -> Reply {
         let flush = |shard| ShardWork::on_all_keys(shard, OwnedInvocation::of(&[b"FLUSHDB"]));
         let calls = keyspace.shards().map(flush).collect();
         keyspace
@@ -69,7 +91,16 @@ struct Reader<'a> {
 }
 
 impl ShardReader for Reader<'_> {
-    const CONCURRENCY: usize = 64;
+    async fn while_paused(&self, read: impl AsyncFn() -> Reply) -> Reply {
+        let Reader { this, keyspace, caller } = self;
+        let may_lock =
+            !this.calls.redirects() && this.host.context.supports(Feature::WholeKeyspace);
+        if !may_lock || caller.order.accepts_estimates() {
+            return read().await;
+        }
+        let id = keyspace.shard(0).keyspace;
+        this.coordinator.with_all_keys_locked(id, caller, read).await.unwrap_or_else(|error| error)
+    }
 
     fn shard_count(&self) -> u16 {
         self.keyspace.shards().count() as u16

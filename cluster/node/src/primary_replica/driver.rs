@@ -108,6 +108,7 @@ impl PrimaryReplica {
                 self.coordinator.resolve_overdue(keyspace);
                 host.end_waiting(keyspace, |waiting| waiting.until_us <= now.0);
                 host.expire_receipts(keyspace, now);
+                keyspace.key_ages().record(keyspace.cache(), runtime::clock::monotonic_us());
             }
 
             host.wake_for_transfers();

@@ -20,6 +20,7 @@ use super::proposals::Proposer;
 use crate::cache::LocalCache;
 use crate::context::{Outlook, now};
 use crate::request::pipeline::{Caller, PipelineOrder};
+use crate::request::split::to_completion;
 
 /// How often `FLUSHALL` checks its progress.
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
@@ -72,8 +73,11 @@ impl FlushAll {
 
         let keyspaces: Vec<_> = self.host.keyspaces.borrow().values().cloned().collect();
         for keyspace in keyspaces {
-            let reply = self.dispatcher.flush(&keyspace, &Caller::new(order)).await;
             let id = keyspace.shard(0).keyspace;
+            let dispatcher = Rc::clone(&self.dispatcher);
+            let caller = Caller::new(order);
+            let reply =
+                to_completion(async move { dispatcher.flush(&keyspace, &caller).await }).await;
             if reply.is_error() && self.host.keyspace(id).is_some() {
                 return reply;
             }

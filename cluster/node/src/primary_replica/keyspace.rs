@@ -16,6 +16,7 @@ use evenkeel_wire::peer::primary_replica::{MissingTables, TableChange};
 use super::across_shards::{Decisions, Intents, Participations};
 use super::hot_keys::ReportedReads;
 use super::incoming::Incoming;
+use super::key_ages::KeyAges;
 use super::locks::Locks;
 use super::receipts::Receipts;
 use crate::cache::LocalCache;
@@ -37,6 +38,7 @@ pub(super) struct Keyspace {
     reported_reads: RefCell<ReportedReads>,
     incoming: RefCell<Incoming>,
     locks: RefCell<Locks>,
+    key_ages: RefCell<KeyAges>,
     participations: RefCell<Participations>,
     intents: RefCell<Intents>,
     decisions: RefCell<Decisions>,
@@ -71,6 +73,7 @@ impl Keyspace {
             reported_reads: RefCell::default(),
             incoming: RefCell::default(),
             locks: RefCell::default(),
+            key_ages: RefCell::default(),
             participations: RefCell::default(),
             intents: RefCell::default(),
             decisions: RefCell::default(),
@@ -90,7 +93,7 @@ impl Keyspace {
                     self.cache.end_leases_in(self.slots_of(shard));
                 }
                 if new.node == me {
-                    self.locks().record_promotion(now().0);
+                    self.key_ages().record_promotion(now().0);
                 }
                 self.incoming().abandon(&mut self.cache.store_mut(), shard);
             }
@@ -188,6 +191,10 @@ impl Keyspace {
     #[inline]
     pub(super) fn locks(&self) -> RefMut<'_, Locks> {
         self.locks.borrow_mut()
+    }
+
+    pub(super) fn key_ages(&self) -> RefMut<'_, KeyAges> {
+        self.key_ages.borrow_mut()
     }
 
     pub(super) fn participations(&self) -> RefMut<'_, Participations> {

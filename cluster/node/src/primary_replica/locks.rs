@@ -13,9 +13,6 @@ use super::work::Work;
 use crate::diagnostics::observe::digest;
 use crate::encoding::transaction::TransactionId;
 
-/// Keys share this many records of their latest commit.
-const BUCKET_COUNT: usize = 16_384;
-
 /// The hash of a key. A collision only makes a request wait.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct KeyId(u64);
@@ -29,10 +26,8 @@ pub(super) struct Locks {
     awaited: BTreeSet<KeyId>,
     /// A request in the queue may be able to run.
     has_changed: bool,
-    /// When a transaction last wrote a key of each bucket. Empty until the first.
-    committed_us: Vec<u64>,
-    /// When this node last became a primary. It knows nothing of earlier commits.
-    promoted_us: u64,
+    /// The coordinator that has locked all keys. Transactions that hold locks already may still finish.
+    holder_of_all: Option<TransactionId>,
 }
 
 pub(super) struct Waiting {
@@ -53,7 +48,7 @@ impl KeyId {
 impl Locks {
     #[inline]
     pub(super) fn is_empty(&self) -> bool {
-        self.holders.is_empty() && self.awaited.is_empty()
+        self.holders.is_empty() && self.awaited.is_empty() && self.holder_of_all.is_none()
     }
 
     /// Returns whether a new request for a key must wait.
@@ -63,7 +58,31 @@ impl Locks {
     }
 
     pub(super) fn blocks_id(&self, key: KeyId) -> bool {
-        self.holders.contains_key(&key) || self.awaited.contains(&key)
+        self.holders.contains_key(&key) || self.awaited.contains(&key) || self.are_all_locked()
+    }
+
+    pub(super) fn are_all_locked(&self) -> bool {
+        self.holder_of_all.is_some()
+    }
+
+    /// Returns whether `holder` has locked all keys. Requests that have waited for the previous one go first.
+    pub(super) fn lock_all(&mut self, holder: TransactionId) -> bool {
+        if self.holder_of_all.is_none() && !self.has_changed {
+            self.holder_of_all = Some(holder);
+        }
+        self.holder_of_all == Some(holder)
+    }
+
+    pub(super) fn has_key_holders(&self) -> bool {
+        !self.holders.is_empty()
+    }
+
+    /// Returns whether a request waits.
+    pub(super) fn unlock_all(&mut self, holder: TransactionId) -> bool {
+        let earlier = self.holder_of_all.take();
+        assert!(earlier == Some(holder), "only its holder ends the lock on all keys");
+        self.has_changed |= !self.queue.is_empty();
+        self.has_changed
     }
 
     pub(super) fn holder(&self, key: KeyId) -> Option<TransactionId> {
@@ -122,22 +141,5 @@ impl Locks {
         let removed = Vec::from_iter(self.queue.extract_if(.., |it| is_ended(it)));
         self.has_changed |= !removed.is_empty();
         removed
-    }
-
-    pub(super) fn record_commit(&mut self, key: &[u8], now_us: u64) {
-        self.committed_us.resize(BUCKET_COUNT, 0);
-        self.committed_us[KeyId::of(key).0 as usize % BUCKET_COUNT] = now_us;
-    }
-
-    pub(super) fn record_promotion(&mut self, now_us: u64) {
-        self.promoted_us = now_us;
-    }
-
-    /// Returns a time after which no transaction across shards has written a key.
-    pub(super) fn last_commit_us(&self, key: &[u8]) -> u64 {
-        match &self.committed_us[..] {
-            [] => self.promoted_us,
-            times => times[KeyId::of(key).0 as usize % BUCKET_COUNT].max(self.promoted_us),
-        }
     }
 }

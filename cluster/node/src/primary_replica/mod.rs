@@ -53,6 +53,7 @@ mod history;
 mod host;
 mod hot_keys;
 mod incoming;
+mod key_ages;
 mod keyspace;
 mod large_writes;
 mod locks;

@@ -52,10 +52,10 @@ impl Dispatcher {
         replies
     }
 
-    /// Runs the `Work::ReadWithAge` parts of a command, so that it sees each transaction whole or not at all.
+    /// Runs the `Work::ReadWithAge` parts of a command, so that it sees all keys as they were at one instant.
     ///
-    /// It can see half of one only if that writes one of its keys after the command has begun. Only then is the
-    /// command repeated with locks.
+    /// If no key has changed since the command began, that is the instant. Otherwise the command is repeated with
+    /// locks.
     pub(super) async fn read_isolated(
         self: &Rc<Self>,
         command: OwnedInvocation,

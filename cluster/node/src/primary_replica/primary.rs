@@ -160,9 +160,11 @@ impl Executor {
                 let mut executed =
                     self.execute_command(keyspace, id, &command.borrowed(), None, now)?;
 
-                let times =
-                    command.borrowed().keys().map(|key| keyspace.locks().last_commit_us(key));
-                let age = Reply::Integer(now.0.saturating_sub(times.max().unwrap_or(0)) as i64);
+                // `now` may precede the latest write.
+                let now_us = crate::context::now().0;
+                let age_of = |key| keyspace.key_ages().age_us(keyspace.cache(), key, now_us);
+                let age =
+                    Reply::Integer(command.borrowed().keys().map(age_of).min().unwrap_or(0) as i64);
                 if !executed.reply.is_error() {
                     executed.reply = Reply::Array(vec![age, executed.reply]);
                 }

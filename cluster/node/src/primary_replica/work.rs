@@ -34,8 +34,8 @@ pub(super) enum Work {
     Watch(Bytes),
     /// The reply is `OK`, once the shard's writes are committed.
     AwaitCommit,
-    /// The reply is an error, or an array: the microseconds since a transaction across shards may have written
-    /// one of the keys, and the command's reply.
+    /// The reply is an error, or an array: the microseconds for which all of the keys have been unchanged,
+    /// and the command's reply.
     ReadWithAge(OwnedInvocation),
     /// It covers all shards of its node.
     Step(Rc<ParticipantStep>),

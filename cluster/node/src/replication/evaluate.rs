@@ -18,7 +18,7 @@ use crate::command::{Invocation, OwnedInvocation};
 use crate::context::{Feature, NodeContext, ScriptClock, keyspace_of, shard_of};
 use crate::diagnostics::observe::{Fact, observe};
 use crate::encoding::bounds::Bounds;
-use crate::encoding::transaction::Record;
+use crate::encoding::transaction::{Event, Record};
 use crate::evaluation::{Chunking, Write};
 use crate::leases::Lookup;
 use crate::pubsub::ChangeFeed;
@@ -97,6 +97,11 @@ impl Evaluated {
             targets: Vec::new(),
             lookup: None,
         }
+    }
+
+    pub(super) fn decides_flush(&self) -> bool {
+        let event = self.record.as_ref().and_then(|record| record.event.as_ref());
+        matches!(event, Some(Event::Decided(decision)) if decision.flush.is_some())
     }
 
     /// Returns the keys that were read or written.
@@ -242,12 +247,21 @@ impl Evaluator {
         now_ms: u64,
     ) -> Result<Option<Reply>, Missing> {
         assert!(request.request_id.is_none(), "a read has no request id");
-        let is_isolated = group.need_of(request).is_none() && group.is_quiet_for(request);
-        if !is_isolated || self.check_bounds(group, request).is_some() {
+        if group.need_of(request).is_some() || self.check_bounds(group, request).is_some() {
             return Ok(None);
         }
+
         let evaluated = self.evaluate_task(group, request, fetched, now_ms, Moment::now())?;
-        Ok(self.is_valid_after_failover(request, &evaluated).then_some(evaluated.reply))
+        let is_valid = self.is_quiet_for(group, request, now_ms)
+            && self.is_valid_after_failover(request, &evaluated);
+        Ok(is_valid.then_some(evaluated.reply))
+    }
+
+    /// See `Group::is_quiet_for`.
+    #[inline]
+    pub(super) fn is_quiet_for(&self, group: &Group, request: &Request, now_ms: u64) -> bool {
+        request.quiet_ms == 0
+            || group.is_quiet_for(request, &self.storage.store_of(group.number), now_ms)
     }
 
     /// Evaluates a read of keys on the applied state, and records its accesses. Returns `None` if it needs more than

@@ -28,13 +28,13 @@ use crate::replication::entry_locations::EntryLocations;
 use crate::replication::fencing::Repair;
 use crate::replication::follower_read::FollowerState;
 use crate::replication::incoming_copy::IncomingCopy;
-use crate::replication::isolation::LastCommit;
 use crate::replication::lagging::LaggingFollower;
 use crate::replication::locks::Locks;
 use crate::replication::proposals::{Proposals, Recipient};
 use crate::replication::staging::Staged;
 use crate::replication::stall::Stall;
 use crate::replication::unapplied::Unapplied;
+use crate::state_machine::VersionAges;
 use crate::state_machine::{Clock, CopyCursor, Moment, SnapshotView, StateMachine, TimeMapping};
 use crate::storage::UnappliedBytes;
 
@@ -55,7 +55,7 @@ pub(crate) struct Group {
     /// The leases to fill keys that this replica has granted in its term as leader.
     pub(super) fill_leases: Leases,
     pub(super) large_write: Option<Box<LargeWrite>>,
-    pub(super) last_commit: LastCommit,
+    pub(super) version_ages: VersionAges,
     pub(super) role: Role,
     /// This replica's current or latest term as leader.
     pub(super) term: LeaderTerm,
@@ -125,7 +125,7 @@ impl Group {
             locks: Locks::default(),
             fill_leases: Leases::default(),
             large_write: None,
-            last_commit: LastCommit::default(),
+            version_ages: VersionAges::default(),
             role,
             term: LeaderTerm::default(),
             unapplied,
@@ -260,15 +260,21 @@ impl Group {
         }
         self.views.retain(|view| view.strong_count() != 0);
         let batch = Batch::decode(payload).expect("entries are validated before they are appended");
-        for view in &self.views {
-            if let Some(view) = view.upgrade() {
-                view.save_pre_images(&batch, store);
+        let is_flush = self.machine.flushes(&batch);
+        for view in self.views.iter().filter_map(Weak::upgrade) {
+            if is_flush {
+                view.save_all_pre_images(store);
             }
+            view.save_pre_images(&batch, store);
         }
 
         self.cursors.retain(|cursor| cursor.strong_count() != 0);
         for cursor in self.cursors.iter().filter_map(Weak::upgrade) {
-            cursor.borrow_mut().note_changes(&batch, store);
+            if is_flush {
+                cursor.borrow_mut().invalidate();
+            } else {
+                cursor.borrow_mut().note_changes(&batch, store);
+            }
         }
     }
 

@@ -1,7 +1,7 @@
 //! Decides which requests must wait for a transaction across shards.
 //!
 //! **Invariant.** No request reads or writes a key while an intent locks it. A request that covers all
-//! keys of a shard runs only while the shard has no intents.
+//! keys of a shard runs only while the shard has no intents. No client's write runs during a pause.
 
 use std::time::Duration;
 
@@ -10,11 +10,13 @@ use evenkeel_core::probes::Probe;
 use evenkeel_engine::store::Store;
 use tokio::sync::oneshot;
 
+use crate::config::NodeConfig;
 use crate::context::{NodeContext, now};
 use crate::encoding::transaction::{Event, Record};
 use crate::replication::evaluate::Evaluated;
 use crate::replication::group::Group;
 use crate::replication::locks::{Need, Reservation};
+use crate::state_machine::{SAMPLE_INTERVAL_US, is_expired};
 use crate::task::range::RangeTask;
 use crate::task::step::{Action, Step};
 use crate::task::{Request, Task};
@@ -37,32 +39,33 @@ pub(crate) fn lock_timeout(request_timeout: Duration) -> Duration {
     LOCK_TIMEOUT_MAX.min(request_timeout / 2)
 }
 
-/// When this replica last saw its count of committed transactions change.
-#[derive(Default)]
-pub(super) struct LastCommit {
-    count: u64,
-    seen_us: u64,
-}
-
 impl Group {
-    /// Must be called periodically. `timeout_ms` is the `lock_timeout`.
-    pub(crate) fn tick_locks(&mut self, timeout_ms: u64) {
+    /// Must be called periodically.
+    pub(crate) fn tick_locks(&mut self, config: &NodeConfig) {
+        let timeout_ms = lock_timeout(config.request_timeout).as_millis() as u64;
         let mut intents = self.machine.transactions.intents().values();
         let has_old_intent = intents.any(|it| it.time_ms + timeout_ms <= self.time_ms());
         self.locks.tick(&self.machine.transactions, has_old_intent);
-        let count = self.machine.transactions.commit_count();
-        if count != self.last_commit.count {
-            self.last_commit = LastCommit { count, seen_us: now().0 };
-        }
+
+        // A read that may be stale needs keys that have been quiet for longer.
+        let interval_us = SAMPLE_INTERVAL_US + config.replica_staleness_max.as_micros() as u64 / 2;
+        self.version_ages.record(self.machine.applied.0, now().0, interval_us);
     }
 
-    /// See `Request::quiet_ms`.
-    pub(super) fn is_quiet_for(&self, request: &Request) -> bool {
-        let count = self.machine.transactions.commit_count();
-        let last = &self.last_commit;
-        request.quiet_ms == 0
-            || count == 0
-            || count == last.count && last.seen_us + u64::from(request.quiet_ms) * 1000 < now().0
+    /// See `Request::quiet_ms`. The request must have been evaluated at `now_ms`, so that none of its keys is
+    /// spilled.
+    pub(super) fn is_quiet_for(&self, request: &Request, store: &Store, now_ms: u64) -> bool {
+        let mut latest = 0;
+        request.task.for_each_key(|key| {
+            let slot = slots::slot(key);
+            latest = latest.max(match store.peek_unspilled(slot, key) {
+                Some(found) if is_expired(found.expires_at_ms, now_ms) => u64::MAX,
+                Some(found) => found.version,
+                None => self.machine.delete_watermarks.get(&slot).copied().unwrap_or(0),
+            });
+        });
+        latest == 0
+            || u64::from(request.quiet_ms) * 1000 < self.version_ages.age_us(latest, now().0)
     }
 
     /// Returns `None` if the shard has no intents.
@@ -89,7 +92,13 @@ impl Group {
         if self.locks.is_idle(&self.machine.transactions) {
             return None;
         } else if covers_all_keys(&request.task) {
-            return self.unmet(Need::NoIntents);
+            // A split changes nothing that a client can see.
+            let must_pause =
+                request.request_id.is_some() && !matches!(request.task, Task::InRange(_));
+            return self
+                .unmet(Need::NoPause)
+                .filter(|_| must_pause)
+                .or(self.unmet(Need::NoIntents));
         }
         let mut need = None;
         request.task.for_each_key(|key| need = need.or_else(|| self.need_of_key(request, key)));
@@ -114,6 +123,10 @@ impl Group {
     /// waits until the shard has no intents instead, and then disregards reservations.
     fn wait(&mut self, need: Need, wait_count: u32) -> Option<Wait> {
         Probe::LockAwaited.reach();
+        if matches!(need, Need::Write(_) | Need::NoPause) && self.unmet(Need::NoPause).is_some() {
+            return Some(self.locks.wait(Need::NoPause));
+        }
+
         Probe::IntentsDrained.reach_if(|| WAIT_COUNT_MAX <= wait_count);
         match wait_count < WAIT_COUNT_MAX || self.locks.has_old_intent() {
             true => Some(self.locks.wait(need)),
@@ -162,11 +175,14 @@ impl Group {
                 awaited.filter_map(|key| self.proposals.overlay().last_token_change(key)).max()
             }
             Action::Pause(()) => {
-                self.locks.pause(*id, now().0 + 2 * timeout_us);
-                if let Some(wait) = self.wait_for_intents() {
+                if let Some(need) = self.locks.pause(*id, now().0 + timeout_us) {
+                    return Some(self.locks.wait(need));
+                } else if let Some(wait) = self.wait_for_intents() {
                     return Some(wait);
                 }
-                self.locks.last_proposed(|it| matches!(it.event, Some(Event::Decided(_))))
+                let decision =
+                    self.locks.last_proposed(|it| matches!(it.event, Some(Event::Decided(_))));
+                self.has_unapplied_writes().then(|| self.last_proposed()).or(decision)
             }
             Action::Release(()) => {
                 self.locks.release(applied, *id);

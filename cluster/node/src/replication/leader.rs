@@ -29,7 +29,7 @@ use crate::diagnostics::counters::count;
 use crate::diagnostics::observe::{Fact, observe};
 use crate::encoding::entry::{self, Conditions, RequestId, WriteContext};
 use crate::encoding::reply;
-use crate::encoding::transaction::Event;
+use crate::encoding::transaction::{Event, Intent};
 use crate::evaluation::Write;
 use crate::placement::{self, Placement};
 use crate::replication::evaluate::{Entries, Evaluated, Evaluator};
@@ -180,9 +180,7 @@ impl Leader {
             return refusal;
         }
 
-        if !group.is_quiet_for(request) {
-            return Attempt::Answered(conflict());
-        } else if request.is_batch && !self.admits_batch(group, request) {
+        if request.is_batch && !self.admits_batch(group, request) {
             return self.decline_batch(group, request);
         }
         let wait = group.wait_for_locks(
@@ -193,6 +191,12 @@ impl Leader {
         );
         match wait {
             Some(wait) => state.await_lock(wait),
+            // A large write that has begun goes on during a pause.
+            None if matches!(&request.task, Task::Step(step) if step.is_pause())
+                && group.has_large_write() =>
+            {
+                Attempt::Unserved(Unserved::Busy)
+            }
             None => self.serve(group, request, state),
         }
     }
@@ -251,6 +255,10 @@ impl Leader {
             group.wait_for_accessed_keys(request, state.wait_count.get(), &evaluated)
         {
             return state.await_lock(wait);
+        }
+
+        if !self.evaluator.is_quiet_for(group, request, now_ms) {
+            return Attempt::Answered(conflict());
         }
 
         self.evaluator.record_reads(request, &evaluated);
@@ -329,8 +337,8 @@ impl Leader {
             }
             Ok(entries) => {
                 let attempt = self.propose_entries(group, (request, now_ms), entries);
-                if evaluated.new_bounds.is_some() {
-                    group.invalidate_speculation(); // Later writes must see the new bounds.
+                if evaluated.new_bounds.is_some() || evaluated.decides_flush() {
+                    group.invalidate_speculation(); // The overlay shows neither to later writes.
                 }
                 if let (Some(record), Attempt::Proposed { result, .. }) =
                     (evaluated.record, &attempt)
@@ -644,7 +652,8 @@ impl Leader {
                 self.quota.grant_space_for_pops();
                 WriteClass::Tombstone
             }
-        } else if let Some(Event::Prepared(_) | Event::Extended(_)) = event {
+        } else if let Some(Event::Prepared(Intent { flush: None, .. }) | Event::Extended(_)) = event
+        {
             WriteClass::Tombstone // This leaves space to finish it.
         } else {
             WriteClass::Delete

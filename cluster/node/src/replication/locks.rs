@@ -2,13 +2,14 @@
 //! reservations, pauses, and the requests that wait. A lock covers one hash slot.
 //!
 //! **Invariant.** An unapplied record only adds locks, so no request depends on its success.
-//! Reservations and pauses only prevent conflicts, so they may end at any time. So may a read block,
-//! until its holder's record is proposed.
+//! Reservations only prevent conflicts, so they may end at any time. So may a pause, whose holder notices
+//! that by its nonce, and a read block until its holder's record is proposed.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use evenkeel_core::consensus::LogIndex;
 use evenkeel_core::planted::PlantedBug;
+use evenkeel_runtime::random_u64;
 use prost::Message as _;
 use tokio::sync::oneshot;
 
@@ -30,7 +31,7 @@ pub(super) struct Locks {
     reservations: BTreeMap<u16, Reservation>,
     /// The reserved hash slots in which reads wait too, with their holders. See `block_reads`.
     read_blocks: BTreeMap<u16, TransactionId>,
-    pauses: BTreeMap<TransactionId, u64>,
+    pause: Option<Pause>,
     released: VecDeque<TransactionId>,
     /// An intent may stay for long, so holding back new transactions would not empty the shard.
     has_old_intent: bool,
@@ -47,6 +48,15 @@ pub(super) struct Reservation {
     pub(super) until_us: u64,
 }
 
+/// Keeps all writes out of the shard.
+#[derive(Clone, Copy)]
+struct Pause {
+    holder: TransactionId,
+    /// Differs from that of any other pause, also one of the same holder.
+    nonce: u64,
+    until_us: u64,
+}
+
 /// What a request waits for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Need {
@@ -59,19 +69,27 @@ pub(super) enum Need {
     },
     /// The shard has no intents and no read blocks. New transactions wait meanwhile.
     NoIntents,
+    NoPause,
 }
 
 impl Locks {
     /// Returns whether no key is locked or reserved.
     #[inline]
     pub(super) fn is_idle(&self, applied: &Transactions) -> bool {
-        applied.intents().is_empty() && self.proposed.is_empty() && self.reservations.is_empty()
+        applied.intents().is_empty()
+            && self.proposed.is_empty()
+            && self.reservations.is_empty()
+            && self.pause.is_none()
     }
 
     pub(super) fn allows(&self, applied: &Transactions, need: Need) -> bool {
         match need {
             Need::Read(slot) => !applied.blocks_read(slot) && !self.read_blocks.contains_key(&slot),
-            Need::Write(slot) => !self.is_locked(applied, slot) && self.holder(slot).is_none(),
+            Need::Write(slot) => {
+                !self.is_locked(applied, slot)
+                    && self.holder(slot).is_none()
+                    && self.pause.is_none()
+            }
             Need::Reserve { slot, displaces_us } => {
                 let is_displaced = |held: &Reservation| {
                     displaces_us < held.displaces_us
@@ -80,7 +98,7 @@ impl Locks {
                 };
                 self.reservations.get(&slot).is_none_or(is_displaced)
                     && !self.is_locked(applied, slot)
-                    && self.pauses.is_empty()
+                    && self.pause.is_none()
                     && !self.is_draining()
             }
             Need::NoIntents => {
@@ -88,15 +106,21 @@ impl Locks {
                     && self.proposed_slots.is_empty()
                     && self.read_blocks.is_empty()
             }
+            Need::NoPause => self.pause.is_none(),
         }
     }
 
     /// Returns whether a transaction may prepare or decide on a key of this hash slot.
     pub(super) fn admits(&self, applied: &Transactions, id: TransactionId, slot: u16) -> bool {
         match self.holder(slot) == Some(id) {
-            true => self.pauses.is_empty() && !self.is_locked(applied, slot),
+            true => self.pause.is_none() && !self.is_locked(applied, slot),
             false => self.allows(applied, Need::Reserve { slot, displaces_us: u64::MAX }),
         }
+    }
+
+    /// Like `admits`, for all hash slots. A flush invalidates what the holders of reservations have read.
+    pub(super) fn admits_flush(&self, applied: &Transactions, id: TransactionId) -> bool {
+        self.allows(applied, Need::NoIntents) && self.pause.is_none_or(|pause| pause.holder == id)
     }
 
     pub(super) fn has_old_intent(&self) -> bool {
@@ -150,17 +174,27 @@ impl Locks {
         self.read_blocks.get(&slot) == Some(&id)
     }
 
-    pub(super) fn pause(&mut self, id: TransactionId, until_us: u64) {
-        if !self.released.contains(&id) {
-            self.pauses.entry(id).or_insert(until_us);
+    /// Begins or renews a pause. Fails while another holder has one.
+    pub(super) fn pause(&mut self, id: TransactionId, until_us: u64) -> Option<Need> {
+        match &mut self.pause {
+            _ if self.released.contains(&id) => (),
+            Some(pause) if pause.holder == id => pause.until_us = until_us,
+            Some(_) => return Some(Need::NoPause),
+            None => self.pause = Some(Pause { holder: id, nonce: random_u64().max(1), until_us }),
         }
+        None
+    }
+
+    /// Returns 0 unless this holder has the pause.
+    pub(super) fn pause_nonce(&self, id: TransactionId) -> u64 {
+        self.pause.filter(|pause| pause.holder == id).map_or(0, |pause| pause.nonce)
     }
 
     pub(super) fn release(&mut self, applied: &Transactions, id: TransactionId) {
         self.released.truncate(RELEASED_COUNT_MAX - 1);
         self.released.push_front(id);
         self.reservations.retain(|_, reservation| reservation.holder != id);
-        self.pauses.remove(&id);
+        self.pause.take_if(|pause| pause.holder == id);
         self.wake(applied);
     }
 
@@ -173,7 +207,7 @@ impl Locks {
 
     pub(super) fn on_proposed(&mut self, applied: &Transactions, index: LogIndex, record: Record) {
         if let Some(Event::Prepared(intent)) = &record.event {
-            self.proposed_slots.extend(&intent.slots);
+            self.proposed_slots.extend(intent.locked_slots());
         }
         let id = record.id;
         self.proposed.push_back((index, record));
@@ -187,8 +221,8 @@ impl Locks {
         }
         for (_, record) in self.proposed.drain(..count) {
             let Some(Event::Prepared(intent)) = record.event else { continue };
-            for slot in &intent.slots {
-                self.proposed_slots.remove(slot);
+            for slot in intent.locked_slots() {
+                self.proposed_slots.remove(&slot);
             }
         }
         self.wake(applied);
@@ -198,7 +232,7 @@ impl Locks {
     pub(super) fn tick(&mut self, applied: &Transactions, has_old_intent: bool) {
         self.has_old_intent = has_old_intent;
         self.reservations.retain(|_, reservation| now().0 < reservation.until_us);
-        self.pauses.retain(|_, until_us| now().0 < *until_us);
+        self.pause.take_if(|pause| pause.until_us <= now().0);
         self.wake(applied);
     }
 
@@ -252,6 +286,26 @@ mod tests {
         let applied = Transactions::default();
         assert!(locks.admits(&applied, 3, SLOT) && !locks.admits(&applied, 1, SLOT));
         assert!(locks.allows(&applied, Need::Read(SLOT)));
+    }
+
+    #[test]
+    fn a_pause_has_one_holder_and_its_nonce_shows_an_interruption() {
+        let applied = Transactions::default();
+        let mut locks = Locks::default();
+        assert_eq!(locks.pause(1, 0), None);
+        assert_eq!(locks.pause(2, 0), Some(Need::NoPause));
+        assert!(
+            !locks.allows(&applied, Need::Write(SLOT)) && locks.allows(&applied, Need::Read(SLOT))
+        );
+
+        let first = locks.pause_nonce(1);
+        locks.pause(1, 0);
+        assert_eq!([locks.pause_nonce(1), locks.pause_nonce(2)], [first, 0]);
+
+        locks.tick(&applied, false);
+        assert!(locks.is_idle(&applied));
+        locks.pause(1, 0);
+        assert_ne!(locks.pause_nonce(1), first);
     }
 
     #[test]

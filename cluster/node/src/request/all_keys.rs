@@ -1,6 +1,9 @@
-//! The reads that cover a whole keyspace: `DBSIZE`, `RANDOMKEY`, `SCAN` and `KEYS`. They are not
-//! atomic across shards. A replication mode only supplies the read of one shard.
+//! The reads that cover a whole keyspace: `DBSIZE`, `RANDOMKEY`, `SCAN` and `KEYS`. A replication mode
+//! supplies the read of one shard, and a way to pause all writes.
+//!
+//! **Invariant.** All but `SCAN` see the keyspace at one instant: they take one request, or run during a pause.
 
+use evenkeel_core::planted::PlantedBug;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::command::options::Scan;
 use evenkeel_wire::error::ErrorKind;
@@ -13,16 +16,24 @@ use crate::context::NodeContext;
 use crate::evaluation::value_size;
 use crate::state_machine::key_scan::{RETURNED_BYTES_MAX, SCANNED_COUNT_MAX};
 use crate::state_machine::{invalid_cursor, list_keys};
+use crate::task::step::{conflict, is_conflict};
 
 /// One `SCAN` call reads at most this many shards.
 const SCANNED_SHARDS_MAX: usize = 256;
+/// `DBSIZE` reads this many shards at once.
+const COUNTED_SHARDS_MAX: usize = 64;
 
 /// The shards of one keyspace, as one client reads them.
 pub(crate) trait ShardReader {
-    /// `DBSIZE` reads this many shards at once.
-    const CONCURRENCY: usize;
-
     fn shard_count(&self) -> u16;
+
+    /// Returns whether one call of `read` covers all keys at one instant.
+    fn is_one_shard(&self) -> bool {
+        self.shard_count() == 1
+    }
+
+    /// Runs `read` while no write takes effect in the keyspace, unless the client expects no such guarantee.
+    async fn while_paused(&self, read: impl AsyncFn() -> Reply) -> Reply;
 
     /// Returns the shard in which a scan continues, or `None` for an invalid cursor.
     fn shard_at(&self, cursor: u64) -> Option<u16>;
@@ -38,21 +49,52 @@ pub(crate) async fn read(
     context: &NodeContext,
 ) -> Reply {
     match command.borrowed().over_all_keys() {
-        Some(AllKeys::DbSize) => count(shards, command).await,
-        Some(AllKeys::RandomKey) => random_key(shards, command).await,
-        Some(AllKeys::Scan(_)) => scan_page(shards, command).await,
-        Some(AllKeys::Keys { pattern }) => {
-            let read_page = async |scan: &OwnedInvocation| scan_page(shards, scan).await;
-            list_keys(pattern, context.work_memory(), read_page).await
+        Some(AllKeys::DbSize) if shards.is_one_shard() => count(shards, command).await,
+        Some(AllKeys::DbSize) => {
+            at_one_instant(shards, async || count(shards, command).await).await
         }
+        // Keys may have moved from later shards to earlier ones.
+        Some(AllKeys::RandomKey) => match random_key(shards, command).await {
+            Reply::Null if !shards.is_one_shard() => {
+                at_one_instant(shards, async || random_key(shards, command).await).await
+            }
+            reply => reply,
+        },
+        Some(AllKeys::Scan(_)) => scan_page(shards, command).await,
+        Some(AllKeys::Keys { pattern }) => keys(shards, pattern, context).await,
         _ => Reply::error("ERR this command does not read a whole keyspace"),
     }
 }
 
-async fn count<R: ShardReader>(shards: &R, command: &OwnedInvocation) -> Reply {
+async fn at_one_instant(shards: &impl ShardReader, read: impl AsyncFn() -> Reply) -> Reply {
+    if PlantedBug::ListingNotPaused.is_planted() {
+        return read().await;
+    }
+    Box::pin(shards.while_paused(read)).await
+}
+
+async fn keys(shards: &impl ShardReader, pattern: &[u8], context: &NodeContext) -> Reply {
+    if shards.is_one_shard() {
+        let read_only_page = async |scan: &OwnedInvocation| {
+            let reply = scan_page(shards, scan).await;
+            let has_more = scan::parts(reply.clone()).is_some_and(|(cursor, _)| cursor != 0);
+            if has_more { conflict() } else { reply }
+        };
+        let reply = list_keys(pattern, context.work_memory(), read_only_page).await;
+        if !is_conflict(&reply) {
+            return reply;
+        }
+    }
+
+    let read_page = async |scan: &OwnedInvocation| scan_page(shards, scan).await;
+    at_one_instant(shards, async || list_keys(pattern, context.work_memory(), &read_page).await)
+        .await
+}
+
+async fn count(shards: &impl ShardReader, command: &OwnedInvocation) -> Reply {
     let mut replies = Vec::new();
-    for first in (0..shards.shard_count()).step_by(R::CONCURRENCY) {
-        let batch = (first..shards.shard_count()).take(R::CONCURRENCY);
+    for first in (0..shards.shard_count()).step_by(COUNTED_SHARDS_MAX) {
+        let batch = (first..shards.shard_count()).take(COUNTED_SHARDS_MAX);
         replies
             .extend(join_all(batch.map(|it| shards.read(it, command))).await.into_iter().flatten());
         if replies.iter().any(Reply::is_error) {

@@ -76,6 +76,7 @@ struct Connection {
 struct Options {
     reads_replicas: bool,
     never_redirects: bool,
+    accepts_estimates: bool,
     consistency: Option<Consistency>,
 }
 
@@ -209,8 +210,7 @@ pub(crate) struct Caller {
     pub(crate) queued_us: Option<u64>,
     /// Set if the request is one part of a multi-part read. Each part adds its read interval here.
     pub(crate) parts: Option<Rc<PartIntervals>>,
-    /// The read fails with `step::conflict` if a transaction across shards may have committed in its
-    /// shard since this monotonic time.
+    /// The read fails with `step::conflict` if one of its keys may have changed since this monotonic time.
     pub(crate) quiet_since_us: Option<u64>,
 }
 
@@ -276,6 +276,17 @@ impl PipelineOrder {
     /// Creates the state of a connection with no commands in flight.
     pub fn new() -> PipelineOrder {
         PipelineOrder::default()
+    }
+
+    /// Like `new`, for statistics. A `DBSIZE` then pauses no writes, and counts each shard at another time.
+    pub fn for_estimates() -> PipelineOrder {
+        let order = PipelineOrder::new();
+        order.change_options(|options| options.accepts_estimates = true);
+        order
+    }
+
+    pub(crate) fn accepts_estimates(&self) -> bool {
+        self.state.borrow().options.accepts_estimates
     }
 
     /// Sets whether this node may serve the connection's reads as a follower (`READONLY`).

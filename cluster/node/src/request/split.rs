@@ -69,6 +69,11 @@ pub(crate) async fn run_parts(
     replies
 }
 
+/// Runs a request that holds locks in a task of its own, which goes on if the client disconnects.
+pub(crate) async fn to_completion(request: impl Future<Output = Reply> + 'static) -> Reply {
+    runtime::spawn(request).await.unwrap_or_else(stopping_error)
+}
+
 /// Merges the replies of the parts. If a part of a write may have taken effect, `after_partial_write`
 /// replaces the error of another.
 pub(crate) fn merge_parts(

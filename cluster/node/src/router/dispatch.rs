@@ -19,7 +19,7 @@ use crate::placement::Placement;
 use crate::replication::{FollowerReads, Groups, Leader};
 use crate::request::coordination::{Counters, Queues};
 use crate::request::pipeline::{Caller, Entry, Kind, PartIntervals, Permit, PipelineOrder, Slots};
-use crate::request::split::{self, Division};
+use crate::request::split::{self, Division, to_completion};
 use crate::router::group_client::GroupClient;
 use crate::router::group_client::call::{GroupCall, timed_out};
 use crate::router::reply_size::ReplySizes;
@@ -67,7 +67,7 @@ enum Job {
     One(Request),
     /// One request for each group, and the plan for merging their replies.
     Many(Vec<Request>, Plan),
-    /// A read of several keys, which must not see half of a transaction.
+    /// A read of several keys, which must see all of them at one instant.
     Isolated(Shards, Box<Job>),
     /// A command or a transaction that must be atomic across shards.
     Atomic(Shards, Task),
@@ -420,9 +420,13 @@ impl Router {
                 }
             }
             Job::Range(shards, command) => self.range(shards, command, caller).await,
-            Job::ReadAll(shards, command) => self.read_all(shards, &command, &caller).await,
-            Job::FlushDb(shards) => self.flush(shards, &caller).await,
-            Job::FlushAll => self.flush_all(&caller).await,
+            Job::ReadAll(shards, command) => {
+                to_completion(async move { self.read_all(shards, &command, &caller).await }).await
+            }
+            Job::FlushDb(shards) => {
+                to_completion(async move { self.flush(shards, &caller).await }).await
+            }
+            Job::FlushAll => to_completion(async move { self.flush_all(&caller).await }).await,
         }
     }
 }

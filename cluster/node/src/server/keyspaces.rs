@@ -144,7 +144,8 @@ impl Node {
         options: &KeyspaceOptions,
     ) -> Result<(), RequestError> {
         let is_empty = async |number: u8| {
-            let count = self.parse_and_invoke(number, &[b"DBSIZE"], &PipelineOrder::default());
+            let count =
+                self.parse_and_invoke(number, &[b"DBSIZE"], &PipelineOrder::for_estimates());
             Ok(count.reply().await.into_result()? == Reply::Integer(0))
         };
         self.admin.declare_shared(mode, options, is_empty).await

@@ -118,12 +118,12 @@ impl Node {
         order: &PipelineOrder,
         listed: &mut Listed,
     ) -> Result<Vec<Bytes>, Reply> {
-        let run = |words: &[&[u8]]| {
+        let run = |words: &[&[u8]], order: &PipelineOrder| {
             self.invoke(keyspace, &OwnedInvocation::of(words).borrowed(), order).reply()
         };
 
         listed.pattern_count += 1;
-        listed.examined_count += match run(&[b"DBSIZE"]).await {
+        listed.examined_count += match run(&[b"DBSIZE"], &PipelineOrder::for_estimates()).await {
             Reply::Integer(count) => count,
             error => return Err(error),
         };
@@ -132,7 +132,7 @@ impl Node {
         } else if EXAMINED_COUNT_MAX < listed.examined_count {
             return Err(past_limit(&format!("examine {EXAMINED_COUNT_MAX} keys")));
         }
-        let reply = run(&[b"KEYS", pattern]).await;
+        let reply = run(&[b"KEYS", pattern], order).await;
         let Reply::Array(keys) = reply else { return Err(reply) };
         let keys = Vec::from_iter(
             keys.into_iter()

@@ -1,4 +1,4 @@
-//! `FLUSHDB` in one shard of `default`, one log entry at a time.
+//! `FLUSHDB` in one shard below cluster version 7, which has no record for it: one log entry at a time.
 //!
 //! 1. While they fill a whole entry, delete the keys that have not been written since the command
 //!    began. These are cheap to find, and their number only shrinks.

@@ -5,6 +5,7 @@
 //! replica. In particular, expiry is decided by the time in the entries, never by a local clock.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use bytes::Bytes;
 use evenkeel_core::consensus::{Ballot, LogIndex};
@@ -199,7 +200,11 @@ impl StateMachine {
         match write.attachment {
             Some(Attachment::Bounds(bytes)) => self.bounds = Bounds::decode(bytes).map(Box::new),
             Some(Attachment::Record(bytes)) => {
-                self.transactions.apply(Record::decode(bytes).expect("validated with the context"));
+                let record = Record::decode(bytes).expect("validated with the context");
+                if let Some(flush) = self.transactions.flush_of(&record) {
+                    self.flush(flush.slots(), index, store);
+                }
+                self.transactions.apply(record);
             }
             Some(Attachment::Eviction(bytes)) => {
                 let Eviction { age_ms } =
@@ -213,6 +218,20 @@ impl StateMachine {
 
         self.sessions.applied(write.request_id, index.0, write.reply);
         None
+    }
+
+    /// Removes all keys of these hash slots. Compaction later frees their space in the log.
+    fn flush(&mut self, slots: Range<u16>, index: LogIndex, store: &mut Store) {
+        let emptied = slots.clone().filter(|slot| store.len_in(*slot) != 0);
+        self.delete_watermarks.extend(emptied.map(|slot| (slot, index.0)));
+        store.clear_slots(slots);
+    }
+
+    /// Returns whether the next entry removes all keys if it takes effect.
+    pub(crate) fn flushes(&self, batch: &Batch<'_>) -> bool {
+        let Some(Context::Write(write)) = context(batch.context()) else { return false };
+        let Some(Attachment::Record(bytes)) = write.attachment else { return false };
+        Record::decode(bytes).is_ok_and(|record| self.transactions.flush_of(&record).is_some())
     }
 
     /// Returns whether another leader's no-op or write was applied after the term of this write

@@ -36,6 +36,7 @@ pub(crate) use self::shard_keys::ShardKeys;
 pub(crate) use self::snapshot_view::{SnapshotView, ViewEntry};
 pub(crate) use self::time_mapping::TimeMapping;
 pub(crate) use self::transactions::Transactions;
+pub(crate) use self::version_ages::{SAMPLE_INTERVAL_US, VersionAges};
 pub(crate) use self::view::{EXPIRY_SLACK_MS, Fetched, GroupView, Missing, is_expired, touch_keys};
 
 mod clock;
@@ -54,4 +55,5 @@ mod shard_keys;
 mod snapshot_view;
 mod time_mapping;
 mod transactions;
+mod version_ages;
 mod view;

@@ -159,27 +159,47 @@ impl SnapshotView {
     /// Saves the pre-images of the keys that `batch` is about to change. Invalidates the view if
     /// the pre-images exceed their memory limit.
     pub(crate) fn save_pre_images(&self, batch: &Batch<'_>, store: &Store) {
-        let remaining = self.remaining.borrow();
-        let mut pre_images = self.pre_images.borrow_mut();
-        for operation in batch.operations() {
-            let (Operation::Put { key, .. } | Operation::Delete { key }) = operation;
-            let position @ (slot, _) = (slots::slot(key), store.rank(key));
-            let is_remaining =
-                slot < remaining.end && (remaining.start, self.rank.get()) <= position;
-            let is_saved =
-                || pre_images.get(&position).is_some_and(|saved| contains_key(saved, key));
-            if !is_remaining || is_saved() || PlantedBug::SnapshotViewNotPreserved.is_planted() {
-                continue;
-            }
-            let pre_image = store.peek(slot, key).filter(|found| found.version <= self.index.0);
-            let Some(pre_image) = pre_image.map(|found| capture(slot, key, &found, store)) else {
-                continue;
-            };
-            self.pre_image_bytes.set(self.pre_image_bytes.get() + pre_image_size(&pre_image.key));
-            pre_images.entry(position).or_insert_with(|| Vec::with_capacity(1)).push(pre_image);
+        for Operation::Put { key, .. } | Operation::Delete { key } in batch.operations() {
+            self.save_pre_image(slots::slot(key), key, store);
         }
+    }
+
+    /// Like `save_pre_images`, before a flush. Also invalidates the view if it still needs spilled keys.
+    pub(crate) fn save_all_pre_images(&self, store: &Store) {
+        let remaining = self.remaining.borrow().clone();
+        if remaining.clone().any(|slot| store.spilled_in_bucket(slot) != 0) {
+            return self.invalidate();
+        }
+
+        let all = remaining.flat_map(|slot| store.keys_in(slot).map(move |(key, _)| (slot, key)));
+        for (slot, key) in all.take_while(|_| !self.is_invalidated()) {
+            self.save_pre_image(slot, key, store);
+        }
+    }
+
+    fn save_pre_image(&self, slot: u16, key: &[u8], store: &Store) {
+        let remaining = self.remaining.borrow().clone();
+        let position = (slot, store.rank(key));
+        let is_remaining = slot < remaining.end && (remaining.start, self.rank.get()) <= position;
+        let is_saved = || {
+            self.pre_images.borrow().get(&position).is_some_and(|saved| contains_key(saved, key))
+        };
+        if !is_remaining || is_saved() || PlantedBug::SnapshotViewNotPreserved.is_planted() {
+            return;
+        }
+        let Some(found) = store.peek(slot, key).filter(|found| found.version <= self.index.0)
+        else {
+            return;
+        };
+
+        let pre_image = capture(slot, key, &found, store);
+        self.pre_image_bytes.update(|bytes| bytes + pre_image_size(&pre_image.key));
+        self.pre_images
+            .borrow_mut()
+            .entry(position)
+            .or_insert_with(|| Vec::with_capacity(1))
+            .push(pre_image);
         if self.pre_image_bytes_max < self.pre_image_bytes.get() {
-            drop((remaining, pre_images));
             self.invalidate();
         }
     }

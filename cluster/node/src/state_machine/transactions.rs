@@ -11,7 +11,7 @@ use evenkeel_core::planted::PlantedBug;
 use evenkeel_core::probes::Probe;
 use prost::Message as _;
 
-use crate::encoding::transaction::{Decision, Event, Intent, Record, TransactionId};
+use crate::encoding::transaction::{Decision, Event, Flush, Intent, Record, TransactionId};
 
 #[derive(Debug, Clone, PartialEq, Eq, Default, evenkeel_derive::Tables)]
 pub(crate) struct Transactions {
@@ -36,6 +36,15 @@ struct Stored {
 }
 
 impl Transactions {
+    /// Returns the flush that takes effect with a record that has not been applied.
+    pub(crate) fn flush_of(&self, record: &Record) -> Option<Flush> {
+        match record.event.as_ref()? {
+            Event::Decided(decision) => decision.flush,
+            Event::Finished(true) => self.stored.intents.get(&record.id)?.flush,
+            _ => None,
+        }
+    }
+
     pub(crate) fn apply(&mut self, Record { id, event }: Record) {
         match event {
             Some(Event::Prepared(intent)) => self.add_intent(id, intent),
@@ -47,8 +56,8 @@ impl Transactions {
                 self.stored.commit_count += u64::from(is_committed);
                 if let Some(intent) = self.stored.intents.remove(&id) {
                     self.intent_bytes -= intent.encoded_len();
-                    for slot in &intent.slots {
-                        self.locked.remove(slot);
+                    for slot in intent.locked_slots() {
+                        self.locked.remove(&slot);
                     }
                 }
             }
@@ -73,7 +82,8 @@ impl Transactions {
         if keys.is_empty() {
             return;
         }
-        for Intent { writes, extensions, .. } in self.stored.intents.values_mut() {
+        for Intent { writes, extensions, slots, flush, .. } in self.stored.intents.values_mut() {
+            slots.extend(flush.take().into_iter().flat_map(Flush::slots).map(u32::from));
             let all = extensions.iter_mut().map(|extension| &mut extension.writes).chain([writes]);
             all.for_each(|writes| writes.retain(|write| !keys.contains(&write.key[..])));
         }
@@ -136,7 +146,7 @@ impl Transactions {
     }
 
     fn add_intent(&mut self, id: TransactionId, intent: Intent) {
-        self.locked.extend(&intent.slots);
+        self.locked.extend(intent.locked_slots());
         self.intent_bytes += intent.encoded_len();
         self.stored.intents.insert(id, intent);
     }
@@ -170,7 +180,8 @@ mod tests {
         apply(3, Event::Fenced(10));
         let state = apply(4, Event::Fenced(5));
         assert!(state.is_fenced(9) && !state.is_fenced(10));
-        let state = apply(5, Event::Decided(Decision { participants: vec![2], time_ms: 1 }));
+        let state =
+            apply(5, Event::Decided(Decision { participants: vec![2], ..Decision::default() }));
         assert_eq!((state.decisions().len(), state.commit_count()), (1, 2));
         assert!(apply(0, Event::Forgotten(Ids { ids: vec![5] })).decisions().is_empty());
     }

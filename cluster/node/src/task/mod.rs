@@ -34,8 +34,8 @@ pub(crate) struct Request {
     pub(crate) has_earlier_write: bool,
     /// How the request's puts are admitted. It is not sent to other nodes.
     pub(crate) put_class: WriteClass,
-    /// If not 0, this read fails with `step::conflict` if a transaction across shards has committed in
-    /// the shard within so many milliseconds.
+    /// If not 0, this read fails with `step::conflict` if one of its keys may have changed within so many
+    /// milliseconds.
     pub(crate) quiet_ms: u32,
     /// The transaction is a batch of independent writes. The leader may decline it with `step::conflict`.
     pub(crate) is_batch: bool,
@@ -65,7 +65,7 @@ pub(crate) enum Task {
     Command(OwnedInvocation),
     /// Execute statements atomically.
     Transaction(Transaction),
-    /// One step of `FLUSHDB`: delete the keys last written at or before `upto`, then all keys from
+    /// One step of `FLUSHDB` below cluster version 7: delete the keys last written at or before `upto`, then all keys from
     /// the cursor `from` on. See `state_machine::flushdb`.
     ///
     /// The reply is an array of the number of deleted keys and, unless the shard is done, the next

@@ -42,7 +42,8 @@ pub(crate) enum Action {
     /// The reply is a `Summary`.
     #[prost(message, tag = "8")]
     Describe(()),
-    /// Admit no more transactions, and reply with a `Summary` once there are no intents.
+    /// Admit no more writes for a while, or renew that. The reply is a `Summary`, once all earlier writes are
+    /// applied and there are no intents.
     #[prost(message, tag = "9")]
     Pause(()),
     /// End a reservation or a pause.
@@ -89,6 +90,7 @@ pub(crate) struct KeyStates {
     /// Another transaction has reserved one of the keys, or is locking it.
     #[prost(bool, tag = "4")]
     pub(crate) is_contended: bool,
+    /// Only coordinators of release 0.5.0 use it.
     #[prost(uint64, tag = "5")]
     pub(crate) commit_count: u64,
     /// From the leader's `ScriptClock`, or 0 from an earlier release.
@@ -143,6 +145,9 @@ pub(crate) struct Part {
     /// See `Intent::total_bytes`.
     #[prost(uint64, tag = "10")]
     pub(crate) total_bytes: u64,
+    /// The part removes all keys of the shard, which must have these encoded `Bounds`, or else none.
+    #[prost(bytes = "bytes", optional, tag = "11")]
+    pub(crate) flush: Option<Bytes>,
 }
 
 #[derive(Clone, PartialEq, Eq, prost::Message)]
@@ -159,6 +164,11 @@ pub(crate) struct Summary {
     pub(crate) commit_count: u64,
     #[prost(uint64, repeated, tag = "2")]
     pub(crate) intents: Vec<u64>,
+    #[prost(uint64, tag = "3")]
+    pub(crate) applied_index: u64,
+    /// It stays the same for as long as the step's pause is not interrupted.
+    #[prost(fixed64, tag = "4")]
+    pub(crate) pause_nonce: u64,
 }
 
 impl Action {
@@ -171,6 +181,10 @@ impl Step {
     /// See `Read::ends_leases`.
     pub(crate) fn only_ends_leases(&self) -> bool {
         matches!(&self.action, Some(Action::Read(read)) if read.ends_leases)
+    }
+
+    pub(crate) fn is_pause(&self) -> bool {
+        matches!(self.action, Some(Action::Pause(())))
     }
 
     pub(crate) fn is_write(&self) -> bool {

@@ -62,7 +62,7 @@ const ALLOWANCES: &[(Allowance, &str)] = &[
     // A follower of an idle shard keeps a deposed leader's entries until they are overwritten.
     (PerShard(2), "Unapplied.locations"),
     // Arrays of a fixed length, and tables by hash slot.
-    (PerKeyspace(16_384), "Replica.leaves Locks.committed_us StateMachine.delete_watermarks"),
+    (PerKeyspace(16_384), "Replica.leaves KeyAges.absences StateMachine.delete_watermarks"),
     (PerKeyspace(4_096), "Uncommitted.written"),
     (PerKeyspace(1_024), "Replica.locks"),
     (Fixed(11), "MemoryQueues.checked_us"),

@@ -105,6 +105,9 @@ impl Entries {
             "applies a write to {} again at index {index}",
             list(keys_of(&writes))
         );
+        if entry.is_flush {
+            group.chunks = Chunks::default();
+        }
         keyspace.intents.check(world, entry, &writes)?;
         keyspace.ranges.check(world, entry, &writes, keyspace.intents.is_empty(entry.group))?;
         self.reads.check(entry, &writes)?;

@@ -81,7 +81,7 @@ impl Intents {
             for (id, intent) in self.in_group(group).filter(|(id, _)| Some(*id) != continued) {
                 require!(
                     "locked-key-unchanged",
-                    !intent.slots.contains(&slot(write.key).into()),
+                    !is_locked_by(intent, slot(write.key).into()),
                     "writes {}, which {} has locked",
                     write.key.escape_ascii(),
                     name(id, intent)
@@ -113,7 +113,7 @@ impl Intents {
         for (other_id, other) in self.in_group(group) {
             require!(
                 "one-intent-per-key",
-                !other.slots.iter().any(|it| intent.slots.contains(it)),
+                !other.locked_slots().any(|slot| is_locked_by(intent, slot)),
                 "prepares {}, although {} holds one of its locks",
                 name(id, intent),
                 name(other_id, other)
@@ -248,6 +248,10 @@ impl Intents {
     fn fence(&self, group: u32) -> u64 {
         self.fences.get(&group).copied().unwrap_or(0)
     }
+}
+
+fn is_locked_by(intent: &Intent, slot: u32) -> bool {
+    intent.flush.is_some() || intent.slots.contains(&slot)
 }
 
 fn to_write(write: &KeyWrite) -> Write<'_> {

@@ -50,6 +50,9 @@ impl Ranges {
         let mut range = self.0.remove(&entry.group).unwrap_or_else(first);
         let old = std::mem::replace(&mut range.bounds, new.clone());
         range.time_ms = entry.time_ms;
+        if entry.is_flush {
+            range.items.clear();
+        }
         if old != *new {
             let text = format!("index {} {}", entry.index.0, describe(new));
             world.note_step(KeyEvent::new(entry.group, text, []));

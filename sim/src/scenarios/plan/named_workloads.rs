@@ -117,11 +117,13 @@ pub enum NamedWorkload {
     Orderings,
     /// A subscriber gets the keyspace notification of each acknowledged write, or is disconnected.
     Notifications,
+    /// Commands over several keys or all keys see and change the shards of a keyspace at one instant.
+    Instants,
 }
 
 /// Each workload in the order of the variants, with its name and the numbers of its clients in a decision
 /// log. No main client has such a number.
-const TABLE: [(NamedWorkload, &str, Range<u32>); 46] = [
+const TABLE: [(NamedWorkload, &str, Range<u32>); 47] = [
     (NamedWorkload::Commands, "commands", 1_000..1_004),
     (NamedWorkload::ManyKeys, "many-keys", 1_010..1_011),
     (NamedWorkload::PrimaryReplica, "primary-replica", 1_020..1_025),
@@ -168,6 +170,7 @@ const TABLE: [(NamedWorkload, &str, Range<u32>); 46] = [
     (NamedWorkload::Swaps, "swaps", 1_300..1_306),
     (NamedWorkload::Orderings, "orderings", 1_310..1_321),
     (NamedWorkload::Notifications, "notifications", 1_330..1_334),
+    (NamedWorkload::Instants, "instants", 1_340..1_345),
 ];
 
 impl NamedWorkload {

@@ -124,7 +124,16 @@ impl Client {
 pub(super) async fn select(
     session: &mut PushSession,
     name: &str,
+    keyspace: (u8, &str),
+) -> Option<()> {
+    select_with_shards(session, name, keyspace, 1).await
+}
+
+pub(super) async fn select_with_shards(
+    session: &mut PushSession,
+    name: &str,
     (number, mode): (u8, &str),
+    shard_count: u16,
 ) -> Option<()> {
     if session.keyspace() == number
         || !session.ask(&format!("SELECT {number}"), 1).await?.is_error()
@@ -132,7 +141,9 @@ pub(super) async fn select(
         return Some(());
     }
     let name = format!("{name}-{mode} NUMBER {number}");
-    session.ask(&format!("EVENKEEL KEYSPACE CREATE {name} REPLICATION {mode} SHARDS 1"), 1).await;
+    session
+        .ask(&format!("EVENKEEL KEYSPACE CREATE {name} REPLICATION {mode} SHARDS {shard_count}"), 1)
+        .await;
     None
 }
 

@@ -33,11 +33,16 @@ use crate::primary_replica::call::RETRY_PAUSE;
 use crate::primary_replica::forward::{Forwarded, PrimaryRoute, RequestKind};
 use crate::primary_replica::host::Host;
 use crate::primary_replica::keyspace::Keyspace;
+use crate::primary_replica::replies::unanswered;
 use crate::request::coordination::{
-    Failure, ReadSet, Reader, VALUE_BYTES_MAX, ValueBytes, reads_too_much,
+    Failure, ReadSet, Reader, VALUE_BYTES_MAX, ValueBytes, out_of_time, reads_too_much,
 };
 use crate::request::pipeline::Caller;
 use crate::task::step::decode_reply;
+
+pub(super) use self::all_keys::DRAIN_TIME_MAX;
+
+mod all_keys;
 
 /// Maximum size of all that is read, in bytes. One command in one shard can read half as much.
 const READ_SIZE_MAX: usize = 256 * 1024 * 1024;
@@ -90,6 +95,10 @@ impl Progress<'_> {
     pub(super) fn has_timed_out(&self, host: &Host) -> bool {
         let outlook = || self.caller.outlook(host.quorum_heard_us());
         host.context.timeouts().has_passed(self.deadline, outlook)
+    }
+
+    pub(super) fn timeout_error(&self) -> Reply {
+        if self.lacks_primary.get() { unanswered(false) } else { out_of_time() }
     }
 
     pub(super) fn fail(&self, lacks_primary: bool) -> Failure {

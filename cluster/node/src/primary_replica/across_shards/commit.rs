@@ -186,7 +186,6 @@ impl Participant {
             let serving = self.served_at(shard, now);
             self.apply_part(keyspace, shard, &serving, part, verdict == Verdict::Lost);
         }
-        part.keys().for_each(|key| keyspace.locks().record_commit(key, now.0));
         self.host.replicate_keys(keyspace, shard, part.keys(), version_before);
         self.host.end_write(shard, now);
         assert!(

@@ -4,7 +4,7 @@
 //! not give up a slow transaction.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use evenkeel_wire::error::{ErrorKind, RequestError};
 use evenkeel_wire::reply::Reply;
 use futures_util::future::{Either, OptionFuture, join_all};
 
-use super::attempt::{LockingAttempt, Prepared, Progress};
+use super::attempt::{DRAIN_TIME_MAX, LockingAttempt, Prepared, Progress};
 use super::participant::MARKED_TICKS_MAX;
 use super::step::{Action, ParticipantStep};
 use crate::api::TransactionStatus;
@@ -34,9 +34,9 @@ use crate::primary_replica::replies::unanswered;
 use crate::primary_replica::work::Work;
 use crate::protocol_events::stall_at;
 use crate::request::coordination::{
-    Conditional, Coordinator, Counters, Failure, Queues, ReadSet, Submission, out_of_time,
+    Conditional, Coordinator, Counters, Failure, Queues, ReadSet, Submission,
 };
-use crate::request::pipeline::PipelineOrder;
+use crate::request::pipeline::{Caller, PipelineOrder};
 use crate::task::step::conflict;
 
 const RENEWAL_TICKS: u32 = 4;
@@ -120,9 +120,7 @@ impl Coordinator for CacheCoordinator {
         while !progress.has_timed_out(&self.host) {
             self.check_not_stopping()?;
             let keyspace = self.host.keyspace(id).ok_or_else(dropped)?;
-            let running = Rc::new(Running { id: runtime::random_u64(), ..Running::default() });
-            self.running.borrow_mut().insert(running.id, Rc::clone(&running));
-
+            let running = self.begin_attempt();
             let mut attempt = LockingAttempt::new(self, &keyspace, &running, &mut progress);
             let result =
                 Box::pin(self.try_transaction(&keyspace, request, &mut attempt, waits)).await;
@@ -155,7 +153,7 @@ impl Coordinator for CacheCoordinator {
                 runtime::sleep(RETRY_PAUSE).await;
             }
         }
-        Err(if progress.lacks_primary.get() { unanswered(false) } else { out_of_time() })
+        Err(progress.timeout_error())
     }
 }
 
@@ -175,6 +173,48 @@ impl CacheCoordinator {
             is_stopping: Cell::default(),
             counters: Counters::default(),
         })
+    }
+
+    /// Runs `work` while all requests for the keys of a keyspace wait, and repeats it if a primary has changed. The
+    /// future must not be dropped, because the keys would stay locked.
+    pub(in crate::primary_replica) async fn with_all_keys_locked(
+        self: &Rc<Self>,
+        id: KeyspaceId,
+        caller: &Caller,
+        work: impl AsyncFn() -> Reply,
+    ) -> Result<Reply, Reply> {
+        let deadline = caller.deadline(&self.host.context);
+        let mut progress =
+            Progress { keys: BTreeSet::new(), caller, deadline, lacks_primary: Cell::new(true) };
+        let _turn = self.queues.turn_at_all_keys(id).await;
+
+        while !progress.has_timed_out(&self.host) {
+            self.check_not_stopping()?;
+            let keyspace = self.host.keyspace(id).ok_or_else(dropped)?;
+            let running = self.begin_attempt();
+            let result = LockingAttempt::new(self, &keyspace, &running, &mut progress)
+                .with_all_keys_locked(work())
+                .await;
+            drop(runtime::spawn(Rc::clone(self).finish(running, false)));
+
+            match result {
+                Ok(Some(reply)) => return Ok(reply),
+                Err(Failure::Error(error)) => return Err(error),
+                Err(Failure::Conflict) => runtime::sleep(RETRY_PAUSE).await,
+                // An intent may stay for long. Other requests get their turn meanwhile.
+                Ok(None) => {
+                    progress.lacks_primary.set(false);
+                    runtime::sleep(DRAIN_TIME_MAX).await;
+                }
+            }
+        }
+        Err(progress.timeout_error())
+    }
+
+    fn begin_attempt(&self) -> Rc<Running> {
+        let running = Rc::new(Running { id: runtime::random_u64(), ..Running::default() });
+        self.running.borrow_mut().insert(running.id, Rc::clone(&running));
+        running
     }
 
     pub(super) fn check_not_stopping(&self) -> Result<(), RequestError> {

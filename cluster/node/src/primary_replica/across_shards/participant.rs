@@ -14,7 +14,7 @@ use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::peer::primary_replica::Entry;
 use evenkeel_wire::reply::Reply;
 
-use super::step::{Action, ParticipantStep, ShardWrites, Verdict};
+use super::step::{Action, LockAll, ParticipantStep, Read, ShardWrites, Verdict};
 use crate::api::TransactionStatus;
 use crate::context::now;
 use crate::diagnostics::counters::count;
@@ -60,7 +60,9 @@ pub(super) struct Participation {
     pub(super) locked_ms: u64,
     idle_ticks: u32,
     pub(super) keys: Vec<KeyId>,
-    /// The shards of those keys.
+    /// See `Action::LockAll`.
+    pub(super) holds_all: bool,
+    /// The shards of `keys`.
     pub(super) shards: BTreeSet<u16>,
     /// The writes that are not applied yet.
     pub(super) parts: BTreeMap<u16, ShardWrites>,
@@ -202,15 +204,19 @@ impl Participant {
         let known = keyspace.participations().all.remove(&id);
         let mut own = match (known, action) {
             (Some(known), _) => Participation { idle_ticks: 0, ..known },
-            (None, Some(Action::Read(read))) if let Some(coordinator) = read.coordinator => {
-                Participation {
-                    id,
-                    coordinator,
-                    run_id: read.run_id,
-                    locked_ms: self.host.context.wall_ms(),
-                    ..Participation::default()
-                }
-            }
+            (
+                None,
+                Some(
+                    Action::Read(Read { coordinator: Some(coordinator), run_id, .. })
+                    | Action::LockAll(LockAll { coordinator: Some(coordinator), run_id, .. }),
+                ),
+            ) => Participation {
+                id,
+                coordinator: *coordinator,
+                run_id: *run_id,
+                locked_ms: self.host.context.wall_ms(),
+                ..Participation::default()
+            },
             (None, Some(Action::Finish(false))) => {
                 self.host.end_waiting(
                     keyspace,
@@ -223,6 +229,9 @@ impl Participant {
         let result = match (action, own.state) {
             (Some(Action::Read(read)), State::Locked) => {
                 self.lock_and_read(keyspace, &mut own, read)
+            }
+            (Some(Action::LockAll(lock)), State::Locked) => {
+                Ok(self.lock_all(keyspace, &mut own, lock))
             }
             (Some(Action::Query(query)), State::Locked) => self.query(keyspace, &own, query),
             (Some(Action::Stage(writes)), State::Locked) => {
@@ -300,7 +309,7 @@ impl Participant {
         if !own.is_open() {
             self.finish_parts(keyspace, &mut own);
         }
-        if own.is_open() && !own.keys.is_empty() || !own.parts.is_empty() {
+        if own.is_open() && (own.holds_all || !own.keys.is_empty()) || !own.parts.is_empty() {
             let mut participations = keyspace.participations();
             participations.has_unfinished |= !own.is_open();
             let other = participations.all.insert(id, own);
@@ -318,7 +327,8 @@ impl Participant {
             "a transaction holds its locks until it commits"
         );
 
-        if keyspace.locks().unlock(&own.keys, id) {
+        let frees_all = own.holds_all && keyspace.locks().unlock_all(id);
+        if keyspace.locks().unlock(&own.keys, id) || frees_all {
             self.host.wakeup.wake();
         }
         if let Some(recipient) = own.recipient {

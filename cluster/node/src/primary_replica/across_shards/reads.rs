@@ -7,7 +7,7 @@ use evenkeel_engine::store::{ChunkTable, Store, Value};
 use evenkeel_wire::reply::Reply;
 
 use super::participant::{Participant, Participation};
-use super::step::{PIECE_SIZE, Query, Read, Values};
+use super::step::{LockAll, PIECE_SIZE, Query, Read, Values};
 use crate::cache::salt_token;
 use crate::command::codec::decode_command;
 use crate::context::now;
@@ -18,6 +18,7 @@ use crate::primary_replica::keyspace::Keyspace;
 use crate::primary_replica::locks::KeyId;
 use crate::primary_replica::replies::unanswered;
 use crate::primary_replica::waiting::NotExecuted;
+use crate::primary_replica::work::Work;
 use crate::request::coordination::{EARLY_BYTES_MAX, EARLY_VALUE_SIZE};
 use crate::task::step::{KeyState, KeyStates, conflict, encode_reply};
 use crate::types::collection::links;
@@ -35,6 +36,11 @@ impl Participant {
         own: &mut Participation,
         read: &Read,
     ) -> Result<Reply, NotExecuted> {
+        // The holder of all keys may be waiting for this transaction on another node.
+        if own.keys.is_empty() && keyspace.locks().are_all_locked() {
+            return Ok(conflict());
+        }
+
         let ids = Vec::from_iter(read.keys.iter().map(|key| KeyId::of(key)));
         let now = now();
 
@@ -78,6 +84,30 @@ impl Participant {
         let time_us = self.host.context.script_clock().next_us(wall_ms);
         let states = KeyStates { keys, wall_ms, time_us, ..KeyStates::default() };
         Ok(encode_reply(&Values { states, wanted, early: early.chunks }))
+    }
+
+    pub(super) fn lock_all(
+        &self,
+        keyspace: &Keyspace,
+        own: &mut Participation,
+        lock: &LockAll,
+    ) -> Reply {
+        let is_primary = |(shard, epoch): (&u32, &u64)| {
+            let shard = u16::try_from(*shard).ok().filter(|shard| *shard < keyspace.shard_count());
+            shard.is_some_and(|shard| {
+                keyspace.is_primary_of(shard) && keyspace.epoch_of(shard) == *epoch
+            })
+        };
+        if !lock.epochs.iter().all(is_primary) {
+            return unanswered(false);
+        }
+
+        if !own.holds_all && keyspace.locks().lock_all(own.id) {
+            own.holds_all = true;
+            // Their transactions hold locks on other nodes, for which this one must wait.
+            self.host.end_waiting(keyspace, |waiting| matches!(waiting.work, Work::Step(_)));
+        }
+        Reply::Integer((own.holds_all && !keyspace.locks().has_key_holders()).into())
     }
 
     pub(super) fn query(

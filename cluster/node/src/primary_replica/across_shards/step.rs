@@ -20,7 +20,7 @@ pub(super) const PIECE_SIZE: usize = 1024 * 1024;
 pub(crate) struct ParticipantStep {
     #[prost(fixed64, tag = "1")]
     pub(super) id: TransactionId,
-    #[prost(oneof = "Action", tags = "2, 3, 4, 5, 6, 7")]
+    #[prost(oneof = "Action", tags = "2, 3, 4, 5, 6, 7, 8")]
     pub(super) action: Option<Action>,
 }
 
@@ -46,6 +46,22 @@ pub(super) enum Action {
     /// The reply is that of the command. Needs cluster version 5.
     #[prost(message, tag = "7")]
     Query(Query),
+    /// The reply is 1 once the coordinator has locked all keys and no transaction holds one, and 0 until then. Needs
+    /// cluster version 7.
+    #[prost(message, tag = "8")]
+    LockAll(LockAll),
+}
+
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(super) struct LockAll {
+    /// As in `Read`. Without it, the step only checks that the lock has lasted.
+    #[prost(uint64, optional, tag = "1")]
+    pub(super) coordinator: Option<u64>,
+    #[prost(fixed64, tag = "2")]
+    pub(super) run_id: u64,
+    /// The shards of which the participant must be the primary, with their epochs.
+    #[prost(btree_map = "uint32, uint64", tag = "3")]
+    pub(super) epochs: BTreeMap<u32, u64>,
 }
 
 /// A command that reads only keys which the transaction has locked.

@@ -35,10 +35,13 @@ impl Decisions {
         );
 
         let mut writes = BTreeMap::<&Bytes, &KeyWrite>::new();
-        for (id, intent) in
-            state.intents().iter().filter(|(_, it)| it.all_writes().next().is_some())
+        for (id, intent) in state
+            .intents()
+            .iter()
+            .filter(|(_, it)| it.flush.is_some() || it.all_writes().next().is_some())
         {
             if self.committed.contains(id) {
+                keys.retain(|_| intent.flush.is_none());
                 writes.extend(intent.all_writes().map(|it| (&it.key, it)));
             } else if !self.complete.contains(&intent.primary) {
                 report.undecided_count += 1;
@@ -73,7 +76,7 @@ mod tests {
     #[test]
     fn a_committed_intent_is_exported_and_an_undecided_one_is_reported() {
         let [mut primary, mut other] = <[Transactions; 2]>::default();
-        let decision = Decision { participants: vec![2], time_ms: 0 };
+        let decision = Decision { participants: vec![2], ..Decision::default() };
         primary.apply(Record { id: 1, event: Some(Event::Decided(decision)) });
         for (id, key) in [(1, "committed"), (2, "undecided")] {
             let writes = vec![KeyWrite {

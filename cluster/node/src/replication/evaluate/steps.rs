@@ -15,8 +15,9 @@ use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 
 use super::{Draft, operation_size};
+use crate::encoding::bounds::Bounds;
 use crate::encoding::transaction::{
-    Decision, Event, Extension, Intent, KeyWrite, Record, TransactionId,
+    Decision, Event, Extension, Flush, Intent, KeyWrite, Record, TransactionId,
 };
 use crate::evaluation::{Seen, View, Write, write_too_large};
 use crate::protocol_events::ProtocolEvent;
@@ -59,7 +60,8 @@ impl Draft<'_> {
                 self.may_add = !part.only_removes;
                 Probe::DecisionProposed.reach();
                 let participants = part.participants.clone();
-                self.log(id, Event::Decided(Decision { participants, time_ms: self.now_ms }))
+                let flush = self.flush_of(part);
+                self.log(id, Event::Decided(Decision { participants, time_ms: self.now_ms, flush }))
             }
             Some(Action::Extend(part)) => self.extend(group, id, part),
             Some(Action::Stage(part)) => self.stage(group, part, view),
@@ -93,6 +95,8 @@ impl Draft<'_> {
             Some(Action::Describe(()) | Action::Pause(())) => encode_reply(&Summary {
                 commit_count: applied.commit_count(),
                 intents: applied.intents().keys().copied().collect(),
+                applied_index: group.machine.applied.0,
+                pause_nonce: group.locks.pause_nonce(id),
             }),
             Some(Action::Release(())) => Reply::OK,
             None => {
@@ -169,7 +173,12 @@ impl Draft<'_> {
                 && (!applied.is_fenced(part.read_index)
                     || PlantedBug::AbortedTransactionCommits.is_planted())
         };
+        let may_flush = |bounds: &Bytes| {
+            let own_bounds = self.bounds.as_ref().map(Bounds::encode).unwrap_or_default();
+            own_bounds == *bounds && group.locks.admits_flush(applied, step.id)
+        };
         is_allowed
+            && part.flush.as_ref().is_none_or(may_flush)
             && part.keys().all(|key| admits(group, step.id, key))
             && part.slots.iter().all(|slot| group.locks.admits(applied, step.id, *slot as u16))
     }
@@ -230,6 +239,7 @@ impl Draft<'_> {
             changes: part.changes.clone(),
             extensions: Vec::new(),
             total_bytes: part.total_bytes,
+            flush: self.flush_of(part),
         };
         Probe::IntentProposed.reach();
         self.log(id, Event::Prepared(intent))
@@ -246,6 +256,10 @@ impl Draft<'_> {
         let writes = self.in_group_time(part).collect();
         let changes = part.changes.clone();
         self.log(id, Event::Extended(Extension { writes, changes }))
+    }
+
+    fn flush_of(&self, part: &Part) -> Option<Flush> {
+        part.flush.is_some().then(|| Flush::of(self.slots.clone()))
     }
 
     fn in_group_time(&self, part: &Part) -> impl Iterator<Item = KeyWrite> {

@@ -184,13 +184,14 @@ impl Groups {
         let awaited = (self.feed.has_blocked_clients() && group.is_leader())
             .then(|| self.awaited_keys(group, &batch));
 
+        let is_flush = has_listener() && group.machine.flushes(&batch);
         let outcome = group.machine.apply_decoded(
             index,
             (&payload, &batch),
             location,
             &mut self.storage.store_of_mut(group.number),
         );
-        self.observe_applied(group, &payload, &batch);
+        self.observe_applied(group, &payload, &batch, is_flush);
 
         let outcome = match outcome {
             Outcome::Placement(command) => {
@@ -213,7 +214,7 @@ impl Groups {
     }
 
     /// Tells the simulator of the entry that was just applied.
-    fn observe_applied(&self, group: &Group, payload: &[u8], batch: &Batch<'_>) {
+    fn observe_applied(&self, group: &Group, payload: &[u8], batch: &Batch<'_>, is_flush: bool) {
         let replica = self.context.replica();
         let machine = &group.machine;
         let index = group.machine.applied;
@@ -243,6 +244,7 @@ impl Groups {
             digest: digest(digest(0, &bounds), &machine.transactions.encode()),
             survives_checkpoint: !is_sampled || machine.survives_checkpoint(),
             batch: write.is_some().then_some(batch),
+            is_flush: is_flush && write.is_some(),
             request: request.filter(|(session, _)| *session != 0),
             record: match write.and_then(|it| it.attachment) {
                 Some(entry::Attachment::Record(bytes)) => prost::Message::decode(bytes).ok(),
@@ -362,8 +364,7 @@ impl Groups {
     }
 
     /// Returns the first hash slot of each bucket that has so many of `keys` that reading its index
-    /// pages is cheaper than reading their records. `FLUSHDB` causes this, because it deletes one
-    /// bucket after another.
+    /// pages is cheaper than reading their records. A large `DEL` can cause this.
     fn buckets_to_reload(&self, number: u32, keys: &[Bytes]) -> Vec<u16> {
         let store = self.storage.store_of(number);
         let mut counts = BTreeMap::<u16, usize>::new();

@@ -107,6 +107,9 @@ impl Group {
                 leases.end_in(0..SLOT_COUNT);
             }
             Task::Step(step) => match &step.action {
+                Some(Action::Prepare(part) | Action::Decide(part)) if part.flush.is_some() => {
+                    leases.end_in(0..SLOT_COUNT);
+                }
                 Some(Action::Prepare(part) | Action::Decide(part)) => leases.end(part.keys()),
                 Some(Action::Read(read)) if read.ends_leases => {
                     leases.end(read.keys.iter().map(|key| &key[..]));

@@ -17,7 +17,7 @@ use evenkeel_runtime as runtime;
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 use futures_util::future::join_all;
-use tokio::sync::oneshot;
+use tokio::sync::{Mutex, MutexGuard, oneshot};
 
 use super::{Conditional, ReadSet};
 use crate::command::Statement;
@@ -41,6 +41,8 @@ pub(crate) struct Queues {
     /// For each key of a running batch, the transactions that wait for that batch.
     by_key: RefCell<BTreeMap<KeyId, Queue>>,
     batch_count: Cell<u64>,
+    /// See `turn_at_all_keys`. Keyspaces share these.
+    turns: [Mutex<()>; 32],
 }
 
 struct Member {
@@ -162,6 +164,11 @@ async fn run_batch<C: Coordinator>(coordinator: Rc<C>, keyspace: C::Keyspace, ba
 }
 
 impl Queues {
+    /// Waits until no other request of this coordinator covers all keys of the keyspace.
+    pub(crate) async fn turn_at_all_keys(&self, keyspace: KeyspaceId) -> MutexGuard<'_, ()> {
+        self.turns[usize::from(keyspace.0) % self.turns.len()].lock().await
+    }
+
     /// Tells the pipeline of each member that only reads when its batch has read which groups. A batch keeps
     /// the order of its members, as a remote node does, so it takes the place of one.
     fn record_reads(&self, batch: &[Member], starts: &[LogicalTime], reads: &[ReadInterval]) {

@@ -1,14 +1,12 @@
-//! Commands that visit every shard of a Paxos keyspace in turn: `DBSIZE`, `RANDOMKEY`, `FLUSHDB`,
-//! `FLUSHALL`, `KEYS` and `SCAN`.
-//!
-//! They are not atomic across shards. `state_machine::key_scan` and `state_machine::flushdb`
-//! evaluate them within one shard.
+//! Commands that visit every shard of a Paxos or Raft keyspace: `DBSIZE`, `RANDOMKEY`, `FLUSHDB`,
+//! `FLUSHALL`, `KEYS` and `SCAN`. `state_machine::key_scan` evaluates the reads within one shard.
 //!
 //! In redirect mode a client sends them to every node, so the reads cover only the shards that this
 //! node leads. They skip another shard only after its leader has answered: no node would report the
 //! keys of a shard without a leader. `FLUSHDB` and `FLUSHALL` always cover all shards.
 
 use evenkeel_core::consensus::LogIndex;
+use evenkeel_core::placement::catalog::KeyspaceId;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
@@ -16,7 +14,7 @@ use evenkeel_wire::reply::Reply;
 use crate::command::OwnedInvocation;
 use crate::command::scan::Place;
 use crate::config::ClusterMode;
-use crate::context::Shards;
+use crate::context::{Feature, Shards};
 use crate::replication::ReadIndex;
 use crate::request::all_keys::{self, ShardReader};
 use crate::request::pipeline::Caller;
@@ -32,7 +30,9 @@ struct Reader<'a> {
 }
 
 impl ShardReader for Reader<'_> {
-    const CONCURRENCY: usize = 1;
+    async fn while_paused(&self, read: impl AsyncFn() -> Reply) -> Reply {
+        self.router.read_while_paused(self.shards.keyspace, self.caller, read).await
+    }
 
     fn shard_count(&self) -> u16 {
         self.shards.groups().len() as u16
@@ -77,6 +77,20 @@ impl Router {
         }
     }
 
+    /// See `ShardReader::while_paused`.
+    pub(super) async fn read_while_paused(
+        &self,
+        keyspace: KeyspaceId,
+        caller: &Caller,
+        read: impl AsyncFn() -> Reply,
+    ) -> Reply {
+        if !self.coordinates() || caller.order.accepts_estimates() {
+            return read().await;
+        }
+        let work = async || Ok(read().await.into_result()?);
+        self.while_paused(&[keyspace], caller, work).await.unwrap_or_else(|error| error)
+    }
+
     /// Runs `FLUSHDB`.
     pub(super) async fn flush(&self, shards: Shards, caller: &Caller) -> Reply {
         let mut has_deleted = false;
@@ -84,17 +98,23 @@ impl Router {
         if has_deleted { after_partial_write(reply) } else { reply }
     }
 
-    /// With hash slots, it begins at a random shard, so that retries get past one that is unavailable.
+    /// Sets `has_deleted` once any key may be deleted.
     async fn flush_keyspace(
         &self,
         shards: Shards,
         caller: &Caller,
         has_deleted: &mut bool,
     ) -> Reply {
-        if shards.are_ranges() {
+        if self.context.supports(Feature::WholeKeyspace) {
+            let reply = self.flush_atomically(shards, caller).await;
+            *has_deleted |= !reply.is_error();
+            return reply;
+        } else if shards.are_ranges() {
             let walk = RangeWalk { router: self, keyspace: shards.keyspace, caller };
             return walk.flush(has_deleted).await.err().unwrap_or(Reply::OK);
         }
+
+        // It begins at a random shard, so that retries get past one that is unavailable.
         let count = shards.groups().len();
         let random = runtime::random_u64() as usize;
         for group in shards.groups().cycle().skip(random % count).take(count) {

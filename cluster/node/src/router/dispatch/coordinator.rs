@@ -26,7 +26,7 @@ use evenkeel_runtime as runtime;
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 
-use self::attempt::{Changes, OptimisticAttempt};
+use self::attempt::OptimisticAttempt;
 use super::Router;
 use crate::api::TransactionStatus;
 use crate::command::properties::{COMBINES, COPIES};
@@ -134,10 +134,10 @@ impl Router {
         }
     }
 
-    /// Runs a read whose parts go to several shards, so that it sees each transaction whole or not at all.
+    /// Runs a read whose parts go to several shards, so that it sees all keys as they were at one instant.
     ///
-    /// It can see half of one only if that commits in one of its shards after the read has begun. So the
-    /// parts fail if their shard has had a recent commit, and only then are the keys validated.
+    /// If no key has changed since the read began, that is the instant. So the parts fail if one of their keys
+    /// has changed recently, and only then are the keys validated.
     pub(super) async fn read_isolated(
         &self,
         shards: Shards,
@@ -155,7 +155,7 @@ impl Router {
         let reply =
             read(Caller { quiet_since_us: (!is_one_range).then(|| now().0), ..caller.clone() })
                 .await;
-        // A new range knows nothing of the commits in its source.
+        // A new range knows nothing of the deletes in its source.
         let has_moved = shards.are_ranges() && routing != self.routing_version();
         if !is_conflict(&reply) && (reply.is_error() || !has_moved) {
             return reply;
@@ -165,7 +165,7 @@ impl Router {
         let run = async |attempt: &mut OptimisticAttempt<'_>| {
             attempt.begin(0).await?;
             let reply = read(caller.clone()).await.into_result()?;
-            attempt.validate(keys.iter(), Changes::OfTransactions, false).await.map(|()| reply)
+            attempt.validate(keys.iter(), false).await.map(|()| reply)
         };
         let deadline = caller.deadline(&self.context);
         let first = OptimisticAttempt::first(self, shards, &caller, keys.clone(), deadline);
@@ -173,12 +173,44 @@ impl Router {
         reply
     }
 
+    /// Runs `work` while no client's write takes effect in these keyspaces, and repeats it if the pause was
+    /// interrupted. The future must not be dropped, because writers would then wait until the pause expires.
+    pub(crate) async fn while_paused<T>(
+        &self,
+        keyspaces: &[KeyspaceId],
+        caller: &Caller,
+        work: impl AsyncFn() -> Result<T, Failure>,
+    ) -> Result<T, Reply> {
+        let run = async |attempt: &mut OptimisticAttempt<'_>| {
+            attempt.while_paused(keyspaces, work()).await
+        };
+        self.retry_on_all_keys(self.context.shards(keyspaces[0]), caller, run).await
+    }
+
+    /// Runs `FLUSHDB` as a transaction. Like `while_paused`, it must not be dropped.
+    pub(super) async fn flush_atomically(&self, shards: Shards, caller: &Caller) -> Reply {
+        let run = async |attempt: &mut OptimisticAttempt<'_>| attempt.flush().await;
+        self.retry_on_all_keys(shards, caller, run).await.err().unwrap_or(Reply::OK)
+    }
+
+    async fn retry_on_all_keys<T>(
+        &self,
+        shards: Shards,
+        caller: &Caller,
+        run: impl AsyncFn(&mut OptimisticAttempt<'_>) -> Result<T, Failure>,
+    ) -> Result<T, Reply> {
+        let deadline = caller.deadline(&self.context);
+        let _turn = self.queues.turn_at_all_keys(shards.keyspace).await;
+        let first = OptimisticAttempt::first(self, shards, caller, BTreeSet::new(), deadline);
+        Box::pin(self.retry(first, run)).await.map(|(result, _)| result)
+    }
+
     /// Makes attempts until one has no conflict or the deadline has passed.
-    async fn retry(
+    async fn retry<T>(
         &self,
         mut attempt: OptimisticAttempt<'_>,
-        run: impl AsyncFn(&mut OptimisticAttempt<'_>) -> Result<Reply, Failure>,
-    ) -> Result<(Reply, ReadSet), Reply> {
+        run: impl AsyncFn(&mut OptimisticAttempt<'_>) -> Result<T, Failure>,
+    ) -> Result<(T, ReadSet), Reply> {
         loop {
             let result = run(&mut attempt).await;
             attempt.release();
@@ -220,7 +252,7 @@ impl Router {
         stall_at(Probe::Evaluated).await;
         if effects.writes().next().is_none() {
             let has_targets = effects.targets().next().is_some();
-            attempt.validate(reads.into_iter(), Changes::All, has_targets).await?;
+            attempt.validate(reads.into_iter(), has_targets).await?;
         } else {
             attempt.observe_reads(reads.iter().copied());
             attempt.commit(reads.into_iter(), &effects).await?;

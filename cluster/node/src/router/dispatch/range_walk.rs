@@ -42,10 +42,16 @@ pub(super) struct RangeWalk<'a> {
 
 /// Every range has keys of every hash slot, so all of them together act as one shard.
 impl ShardReader for RangeWalk<'_> {
-    const CONCURRENCY: usize = 1;
-
     fn shard_count(&self) -> u16 {
         1
+    }
+
+    fn is_one_shard(&self) -> bool {
+        false
+    }
+
+    async fn while_paused(&self, read: impl AsyncFn() -> Reply) -> Reply {
+        self.router.read_while_paused(self.keyspace, self.caller, read).await
     }
 
     fn shard_at(&self, cursor: u64) -> Option<u16> {
@@ -90,7 +96,7 @@ impl RangeWalk<'_> {
         Ok(page)
     }
 
-    /// Runs `FLUSHDB`. Sets `has_deleted` once any key is deleted.
+    /// Runs `FLUSHDB` below cluster version 7. Sets `has_deleted` once any key is deleted.
     pub(super) async fn flush(&self, has_deleted: &mut bool) -> Result<(), Reply> {
         let mut rest = ALL_KEYS;
         while !rest.is_empty() {

@@ -52,6 +52,9 @@ const LEADER_PROBE_INTERVAL: usize = 8;
 /// Pause while another request is opening the session.
 const SESSION_PAUSE: Duration = Duration::from_millis(2);
 
+/// The time that a part of a read across shards gets for its reply. After that, its keys must be validated.
+const QUIET_REPLY_TIME: Duration = Duration::from_millis(100);
+
 /// A smaller reply is held back for the earlier reads of its pipeline even if memory is short.
 const DROPPED_REPLY_SIZE_MIN: usize = 4096;
 
@@ -120,13 +123,13 @@ impl GroupCall {
             matches!(self.request.task, Task::Transaction(_)) && caller.order.is_tentative();
         self.position.caller = Some(caller);
         if let Some(needed) = self.quiet_needed() {
-            let quiet = 2 * (needed + self.client.context.config().request_timeout);
+            let quiet = 2 * (needed + QUIET_REPLY_TIME);
             self.request.quiet_ms = quiet.as_millis().try_into().unwrap_or(u32::MAX);
         }
         self
     }
 
-    /// Returns for how long the shard must have been quiet by now; see `Caller::quiet_since_us`.
+    /// Returns for how long the keys must have been quiet by now; see `Caller::quiet_since_us`.
     fn quiet_needed(&self) -> Option<Duration> {
         let since_us = self.position.caller.as_ref()?.quiet_since_us?;
         let elapsed = Duration::from_micros(runtime::clock::monotonic_us() - since_us);

@@ -38,19 +38,12 @@ use crate::task::step::{
 };
 use crate::task::{Request, Task};
 
+mod all_keys;
 mod copy;
 mod large_part;
 
 /// The time of this many copies does not count against later attempts.
 const EXCUSED_COPY_COUNT_MAX: u32 = 3;
-
-/// The changes of keys that a validation must notice.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Changes {
-    All,
-    /// Those of transactions across shards.
-    OfTransactions,
-}
 
 pub(super) struct OptimisticAttempt<'a> {
     router: &'a Router,
@@ -65,7 +58,7 @@ pub(super) struct OptimisticAttempt<'a> {
     /// The keys that this attempt or an earlier one has found.
     keys: BTreeSet<Bytes>,
     reserves: bool,
-    /// The groups that may have a reservation.
+    /// The groups that may have a reservation or a pause.
     reserved: BTreeSet<u32>,
     read_set: ReadSet,
     /// See `copy`.
@@ -152,19 +145,13 @@ impl<'a> OptimisticAttempt<'a> {
     pub(super) async fn validate(
         &self,
         keys: impl Iterator<Item = &Bytes>,
-        changes: Changes,
         ends_leases: bool,
     ) -> Result<(), Failure> {
         let before = &self.read_set;
         let checks = self.by_group(keys, |_| 0).into_iter().map(async |(group, read)| {
             let read = Read { ends_leases, ..read };
-            let KeyStates { keys, commit_count, .. } = self.read(group, &read).await?;
-            let is_unchanged = |(state, key): (&KeyState, &Bytes)| {
-                let is_quiet = || {
-                    before.group(key) == group && before.shard(group).commit_count == commit_count
-                };
-                state.token == before.token(key) || changes == Changes::OfTransactions && is_quiet()
-            };
+            let KeyStates { keys, .. } = self.read(group, &read).await?;
+            let is_unchanged = |(state, key): (&KeyState, &Bytes)| state.token == before.token(key);
             keys.iter().zip(&read.keys).all(is_unchanged).then_some(()).ok_or(Failure::Conflict)
         });
         try_join_all(checks).await.map(drop)
@@ -204,20 +191,28 @@ impl<'a> OptimisticAttempt<'a> {
         }
 
         let read_index = self.read_set.shard(primary).applied_index;
+        parts.values_mut().for_each(|part| part.total_bytes = total_bytes);
+        self.commit_parts(primary, Part { read_index, ..own }, parts).await
+    }
+
+    /// Prepares `parts`, and then decides with `own` in the primary shard.
+    async fn commit_parts(
+        &mut self,
+        primary: u32,
+        own: Part,
+        parts: BTreeMap<u32, Part>,
+    ) -> Result<(), Failure> {
+        let read_index = own.read_index;
         let others = Vec::from_iter(parts.keys().copied());
-        let prepare =
-            |(group, part)| self.prepare(group, Part { primary, read_index, total_bytes, ..part });
+        let prepare = |(group, part)| self.prepare(group, Part { primary, read_index, ..part });
         let failure =
             join_all(parts.into_iter().map(prepare)).await.into_iter().find_map(Result::err);
         if failure.is_none() && !others.is_empty() {
             stall_at(Probe::AllPrepared).await;
         }
 
-        let decide = Action::Decide(Part {
-            read_index,
-            participants: others.clone(),
-            ..large_part::fitted(own)
-        });
+        let decide =
+            Action::Decide(Part { participants: others.clone(), ..large_part::fitted(own) });
         let result = match failure {
             Some(failure) if failure.may_be_applied() => {
                 Err(self.timeout_error(others.iter().copied()))

@@ -32,6 +32,7 @@ impl OptimisticAttempt<'_> {
         let in_entry =
             part.writes.iter().filter(|it| !ValueType::from_byte(it.value_type as u8).is_chunk());
         self.router.context.supports(Feature::LargeTransactions)
+            && part.flush.is_none()
             && (VALUE_SIZE_MAX < in_entry.map(size_of).sum() || self.splits_every_key())
     }
 
