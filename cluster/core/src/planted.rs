@@ -407,6 +407,8 @@ planted_bugs! {
     DecisionForgottenEarly => "node/decision-forgotten-early",
     /// The parts of an `MGET` ignore recent writes.
     ScatteredReadNotIsolated => "node/scattered-read-not-isolated",
+    /// The pipelined commands of a connection are ordered only within each hash slot.
+    ShardsOvertakeEachOther => "node/shards-overtake-each-other",
     /// Writes go on while `KEYS` or `DBSIZE` visits the shards.
     ListingNotPaused => "node/listing-not-paused",
     /// `FLUSHDB` empties one shard after the other.

@@ -141,7 +141,7 @@ pub(crate) async fn serve<S: Service>(
         shared,
         registry,
         client,
-        order: PipelineOrder::new(),
+        order: PipelineOrder::for_connection(),
         replies: RefCell::default(),
         sending: Cell::new(0),
         sending_buffer_size: Cell::new(0),

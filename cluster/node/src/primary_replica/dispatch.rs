@@ -1,8 +1,7 @@
 //! Starts client commands: splits them by shard and keeps their pipeline order.
 //!
-//! A command holds a permit for its hash slots until it is executed here, or answered by another
-//! node. Reads take the same kind of permit as writes, so commands on one key keep their order and
-//! commands on different keys do not wait for each other.
+//! A command holds a permit until it is executed here, or answered by another node. Unless the connection has one
+//! order for all keys, the permit covers only its hash slots. Reads take the same kind of permit as writes.
 
 use std::rc::Rc;
 
@@ -24,7 +23,7 @@ use super::work::Work;
 use crate::api::{Execution, Started, Ticket};
 use crate::command::scatter::Plan;
 use crate::command::{Invocation, OwnedInvocation};
-use crate::context::{Feature, now};
+use crate::context::{Feature, group_of, now};
 use crate::protocol_events::Subject;
 use crate::request::pipeline::{Caller, Entry, Kind, Permit, PipelineOrder, Slots};
 use crate::request::split::{self, Division};
@@ -79,13 +78,13 @@ impl Dispatcher {
         match split::divide(command, mode, || self.coordinates(), shard_of) {
             Ok((slots, Division::One(_))) => self.execute_in_shard(keyspace, slots, command, order),
             Ok((slots, Division::Many(parts, plan))) => {
-                let entry = order.enter(Kind::Write, slots);
+                let entry = self.enter(slots, order);
                 self.execute_in_parts(keyspace, command, parts, plan, entry, order).into()
             }
             Ok((slots, Division::Atomic)) => {
                 let this = Rc::clone(self);
                 let command = command.into_owned();
-                let entry = order.enter(Kind::Write, slots);
+                let entry = self.enter(slots, order);
                 let caller = Caller::new(order).queued();
                 Started::Pending(Box::pin(async move {
                     let _permit = entry.permit().await;
@@ -144,9 +143,7 @@ impl Dispatcher {
 
         let may_forward = !is_primary && !self.calls.redirects() && self.remote.has_room();
         let route = may_forward.then(|| self.host.route(shard, self.remote.round_time())).flatten();
-        let permit =
-            if let Slots::One(slot) = slots { order.enter_free_slot(slot, None) } else { None };
-        match (permit.map_or_else(|| order.enter(Kind::Write, slots), Entry::Now), route) {
+        match (self.enter(slots, order), route) {
             (Entry::Now(permit), Some(route)) => {
                 Started::Sliced(self.forward(route, command, permit, order))
             }
@@ -157,6 +154,21 @@ impl Dispatcher {
                 self.start(work, entry, order).into()
             }
         }
+    }
+
+    #[inline]
+    pub(super) fn enter(&self, slots: Slots, order: &PipelineOrder) -> Entry {
+        let slots = order.widen(slots, &self.host.context);
+        order
+            .enter_free_slot(&slots, None)
+            .map_or_else(|| order.enter(Kind::Write, slots), Entry::Now)
+    }
+
+    /// Returns the group number of a hash slot's shard, and whether this node is its primary.
+    #[inline]
+    pub(crate) fn locate(&self, id: KeyspaceId, slot: u16) -> Option<(u32, bool)> {
+        let keyspace = self.host.keyspace(id)?;
+        Some((group_of(keyspace.shard_of(slot)), keyspace.is_primary(slot)))
     }
 
     /// Finishes a command that this node has executed.

@@ -320,7 +320,7 @@ impl RemotePrimaries {
     }
 
     /// Returns whether this node knows no other leader, and the leader has not been silent for an election timeout.
-    fn may_still_lead(&self, ReadTarget { group, leader }: ReadTarget, now: Micros) -> bool {
+    fn may_still_lead(&self, ReadTarget { group, leader, .. }: ReadTarget, now: Micros) -> bool {
         let silence_us_max = self.host.context.config().timing.election_max.0;
         self.host.groups.leader_of(group).is_none_or(|known| known == leader)
             && self.host.peers.unanswered_us(leader, now.0) < silence_us_max

@@ -25,7 +25,7 @@ use crate::command::{Invocation, OwnedInvocation, Statement};
 use crate::context::Feature;
 use crate::protocol_events::Subject;
 use crate::request::coordination::{self, single_reply};
-use crate::request::pipeline::{Caller, Kind, PipelineOrder, Slots};
+use crate::request::pipeline::{Caller, PipelineOrder, Slots};
 use crate::router::transaction;
 use crate::types::string::string_size_max;
 
@@ -55,7 +55,7 @@ impl Dispatcher {
             let is_repeatable = transaction.only_reads();
             let work = Work::Transaction(transaction);
             let call = ShardWork { shard, work, is_repeatable, slot: Some(first) };
-            return Ok(self.start(call, order.enter(Kind::Write, Slots::from_iter(slots)), order));
+            return Ok(self.start(call, self.enter(Slots::from_iter(slots), order), order));
         } else if self.calls.redirects() {
             return refuse("");
         } else if !transaction.watches.is_empty() && !self.coordinates() {
@@ -63,7 +63,7 @@ impl Dispatcher {
         }
 
         let this = Rc::clone(self);
-        let entry = order.enter(Kind::Write, Slots::from_iter(slots));
+        let entry = self.enter(Slots::from_iter(slots), order);
         let caller = Caller::new(order).queued();
         Ok(Execution::Pending(Box::pin(async move {
             let _permit = entry.permit().await;
@@ -188,7 +188,7 @@ impl Dispatcher {
             let work = Work::Watch(key.clone());
             let call = ShardWork { shard, work, is_repeatable: true, slot: Some(slot) };
             let caller = Caller::new(order).queued();
-            let permit = order.enter(Kind::Write, Slots::One(slot)).permit().await;
+            let permit = self.enter(Slots::One(slot), order).permit().await;
             match self.call(call, caller, permit).await {
                 Reply::Array(reply) => match reply[..] {
                     [Reply::Integer(token)] => tokens.push(token as u64),

@@ -6,6 +6,8 @@
 //!
 //! - Commands enter a [`Phase`] first come, first served, and a phase begins when the previous one
 //!   has finished. A read therefore waits for all earlier writes, and a write for all earlier reads.
+//! - Where a connection has one order for all keys, a phase covers one shard, whose keys count as one hash slot. Any
+//!   other command runs exclusively. See `PipelineOrder::orders_all_keys`.
 //! - With `PipelineOrdering::Key`, a read of given keys shares the phase of the writes. It then waits
 //!   only for the writes to its hash slots, and only those wait for it.
 //! - A write may start once every earlier write to the same hash slot is *logged*: it has a
@@ -26,6 +28,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
 
 use evenkeel_core::placement::catalog::Consistency;
+use evenkeel_core::planted::PlantedBug;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::arguments::List;
 use tokio::sync::oneshot;
@@ -36,6 +39,7 @@ use self::sliced_reads::SlicedReads;
 use self::slot_queues::{SlotQueues, Stage};
 use self::written_shards::WrittenShards;
 use super::slice::{OpenSlice, Responder, Ticket};
+use crate::config::ClusterMode;
 use crate::context::{Deadline, NodeContext, Outlook};
 
 pub(crate) use self::read_order::{LogicalTime, ReadInterval};
@@ -68,6 +72,8 @@ struct Connection {
     last_remote_reply_us: u64,
     written_shards: WrittenShards,
     backoff: Backoff,
+    /// Its latest run had several commands, so the first command of its next pipeline begins one.
+    expects_run: bool,
     open_slice: OpenSlice,
 }
 
@@ -75,6 +81,7 @@ struct Connection {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct Options {
     reads_replicas: bool,
+    is_of_connection: bool,
     never_redirects: bool,
     accepts_estimates: bool,
     consistency: Option<Consistency>,
@@ -113,6 +120,7 @@ struct State {
 /// A command that waits for its permit.
 #[derive(Debug)]
 struct Waiter {
+    phase: Phase,
     kind: Kind,
     slots: Slots,
     sender: oneshot::Sender<Permit>,
@@ -127,6 +135,10 @@ pub(crate) enum Phase {
     SlicedReads,
     /// Commands that are ordered by their hash slots.
     BySlot,
+    /// The reads of the shard with this group number.
+    ShardReads(u32),
+    /// The writes of that shard, in the order of its log.
+    ShardWrites(u32),
     /// One command.
     Exclusive,
 }
@@ -139,9 +151,11 @@ impl Phase {
 
     pub(crate) fn of(kind: Kind, slots: &Slots) -> Phase {
         match (kind, slots) {
+            (Kind::Exclusive, _) | (_, Slots::All) => Phase::Exclusive,
+            (Kind::Read, Slots::Shard(group)) => Phase::ShardReads(*group),
+            (_, Slots::Shard(group)) => Phase::ShardWrites(*group),
             (Kind::Read, Slots::None) | (Kind::SerialRead, _) => Phase::Reads,
             (Kind::Read | Kind::Write | Kind::Batched(_) | Kind::Run, _) => Phase::BySlot,
-            (Kind::Exclusive, _) => Phase::Exclusive,
         }
     }
 }
@@ -155,7 +169,14 @@ pub(crate) enum Slots {
     /// The slots may have different leaders, so no single log orders this write after earlier ones.
     /// It waits until those have finished.
     Several(Vec<u16>),
+    /// All hash slots of the shard with this group number.
+    Shard(u32),
+    /// The command overlaps with no other.
+    All,
 }
+
+/// The one queue of `Phase::ShardWrites`.
+const SHARD_QUEUE: u16 = 0;
 
 impl Slots {
     /// Adds a hash slot.
@@ -165,12 +186,15 @@ impl Slots {
             Slots::One(known) if *known == slot => (),
             Slots::One(known) => *self = Slots::Several(vec![*known, slot]),
             Slots::Several(all) => all.push(slot),
+            Slots::Shard(_) | Slots::All => unreachable!("only a list of hash slots grows"),
         }
     }
 
+    /// Returns the queues in which the command waits.
     pub(crate) fn as_slice(&self) -> &[u16] {
         match self {
-            Slots::None => &[],
+            Slots::None | Slots::All => &[],
+            Slots::Shard(_) => &[SHARD_QUEUE],
             Slots::One(slot) => std::slice::from_ref(slot),
             Slots::Several(all) => all,
         }
@@ -278,6 +302,29 @@ impl PipelineOrder {
         PipelineOrder::default()
     }
 
+    /// Like `new`, for a client that may rely on the order of its commands on different keys.
+    pub fn for_connection() -> PipelineOrder {
+        let order = PipelineOrder::new();
+        order.change_options(|options| options.is_of_connection = true);
+        order
+    }
+
+    /// Returns whether the commands take effect in the order of sending, whatever their keys. That concerns Paxos,
+    /// Raft and primary-replica keyspaces.
+    #[inline]
+    pub(crate) fn orders_all_keys(&self, context: &NodeContext) -> bool {
+        self.state.borrow().options.is_of_connection
+            && context.config().mode == ClusterMode::Proxy
+            && !context.orders_reads_by_key()
+            && !PlantedBug::ShardsOvertakeEachOther.is_planted()
+    }
+
+    /// Returns by what a command on these hash slots is ordered, if its shard has no log to order it.
+    #[inline]
+    pub(crate) fn widen(&self, slots: Slots, context: &NodeContext) -> Slots {
+        if self.orders_all_keys(context) { Slots::All } else { slots }
+    }
+
     /// Like `new`, for statistics. A `DBSIZE` then pauses no writes, and counts each shard at another time.
     pub fn for_estimates() -> PipelineOrder {
         let order = PipelineOrder::new();
@@ -331,40 +378,50 @@ impl PipelineOrder {
 
     /// Grants a permit if the command may run now. Otherwise queues the command.
     pub(crate) fn enter(&self, kind: Kind, mut slots: Slots) -> Entry {
-        if let Slots::Several(all) = &mut slots {
+        let phase = Phase::of(kind, &slots);
+        match &mut slots {
             // A command may have half a million keys, and is in each queue only once.
-            all.sort_unstable();
-            all.dedup();
+            Slots::Several(all) => {
+                all.sort_unstable();
+                all.dedup();
+            }
+            Slots::Shard(_) if kind == Kind::Read => slots = Slots::None,
+            _ => (),
         }
+
         let mut state = self.state.borrow_mut();
         state.open_runs.close_before(&slots);
-        if state.queue.is_empty() && state.may_run(kind, &slots) {
-            let id = state.join(Phase::of(kind, &slots));
+        if state.queue.is_empty() && state.may_run(phase, kind, &slots) {
+            let id = state.join(phase);
             return Entry::Now(state.grant(id, kind, slots, &self.state));
         }
         if kind == Kind::Read {
             state.sliced_reads.note_other_read();
         }
         let (sender, receiver) = oneshot::channel();
-        state.queue.push_back(Waiter { kind, slots, sender });
+        state.queue.push_back(Waiter { phase, kind, slots, sender });
         state.admit_waiters(&self.state);
         Entry::Later(receiver)
     }
 
-    /// Like `enter`, for a write to a hash slot that has no unfinished command. Otherwise does nothing.
+    /// Like `enter`, for a write whose one queue has no unfinished command. Otherwise does nothing.
     #[inline]
-    pub(crate) fn enter_free_slot(&self, slot: u16, batch: Option<u64>) -> Option<Permit> {
+    pub(crate) fn enter_free_slot(&self, slots: &Slots, batch: Option<u64>) -> Option<Permit> {
+        let (phase, slot, slots) = match *slots {
+            Slots::One(slot) => (Phase::BySlot, slot, Slots::One(slot)),
+            Slots::Shard(group) => (Phase::ShardWrites(group), SHARD_QUEUE, Slots::Shard(group)),
+            _ => return None,
+        };
         let mut state = self.state.borrow_mut();
         let stage = batch.map_or(Stage::Writing, Stage::Batched);
         let id = state.last_id + 1;
-        let may_join = state.queue.is_empty() && state.may_join(Phase::BySlot);
+        let may_join = state.queue.is_empty() && state.may_join(phase);
         if !may_join || !state.slot_queues.add_first(id, slot, stage) {
             return None;
         }
 
-        let slots = Slots::One(slot);
         state.open_runs.close_before(&slots);
-        state.join(Phase::BySlot);
+        state.join(phase);
         Some(Permit { state: Rc::clone(&self.state), id, read_id: None, slots })
     }
 
@@ -396,7 +453,8 @@ impl PipelineOrder {
     pub(crate) fn write_may_run(&self, slot: u16) -> bool {
         let state = self.state.borrow();
         state.queue.is_empty()
-            && (state.unfinished == 0 || state.may_run(Kind::Write, &Slots::One(slot)))
+            && (state.unfinished == 0
+                || state.may_run(Phase::BySlot, Kind::Write, &Slots::One(slot)))
     }
 
     /// Records that a remote leader has just replied to this connection. Later follower reads must
@@ -447,8 +505,8 @@ impl State {
     }
 
     /// Returns whether the commands of the phase allow a new one to run.
-    fn may_run(&self, kind: Kind, slots: &Slots) -> bool {
-        self.may_join(Phase::of(kind, slots)) && self.slot_queues.allow(u64::MAX, kind, slots)
+    fn may_run(&self, phase: Phase, kind: Kind, slots: &Slots) -> bool {
+        self.may_join(phase) && self.slot_queues.allow(u64::MAX, kind, slots)
     }
 
     fn tick(&mut self) -> LogicalTime {
@@ -508,7 +566,7 @@ impl State {
     fn admit_first_waiters(&mut self, state: &Rc<RefCell<State>>) {
         while let Some(first) = self.queue.front() {
             let is_cancelled = first.sender.is_closed();
-            let phase = Phase::of(first.kind, &first.slots);
+            let phase = first.phase;
             if !is_cancelled && !self.may_join(phase) {
                 return;
             }
@@ -542,7 +600,8 @@ impl State {
             if !self.slot_queues.allow(id, *kind, slots) {
                 continue;
             }
-            let Waiter { kind, slots, sender } = self.blocked.remove(&id).expect("it was found");
+            let Waiter { kind, slots, sender, .. } =
+                self.blocked.remove(&id).expect("it was found");
             if sender.is_closed() {
                 self.leave(id, &slots);
                 candidates.extend(self.slot_queues.first_waiting(&slots));

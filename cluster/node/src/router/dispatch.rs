@@ -162,9 +162,15 @@ impl Router {
         }
         let key = command.single_key()?;
         let slot = command.slot_of(key);
+        let group = shards.group_of(slot);
 
-        let id = self.client.batch_for(shards.group_of(slot), key, command)?;
-        Some(self.client.write_in_batch(id, command.into_owned(), slot, order))
+        let id = self.client.batch_for(group, key, command)?;
+        let slots = if order.orders_all_keys(&self.context) {
+            Slots::Shard(group)
+        } else {
+            Slots::One(slot)
+        };
+        Some(self.client.write_in_batch(id, command.into_owned(), slots, order))
     }
 
     fn execute_alone(
@@ -326,7 +332,17 @@ impl Router {
         if !caller.order.is_idle() {
             self.client.close_batches();
         }
-        match (caller.order.enter(kind, slots), job) {
+        let slots = match &job {
+            _ if caller.reads_replicas || !caller.order.orders_all_keys(&self.context) => slots,
+            Job::One(request) => Slots::Shard(request.group),
+            _ => Slots::All,
+        };
+        let entry = caller.order.enter(kind, slots);
+        self.start_job(job, kind, caller, entry)
+    }
+
+    fn start_job(self: &Rc<Self>, job: Job, kind: Kind, caller: Caller, entry: Entry) -> Execution {
+        match (entry, job) {
             (Entry::Now(permit), Job::One(request)) => {
                 self.start_one(request, kind, caller, permit)
             }

@@ -70,8 +70,13 @@ impl Node {
             Some(_) if matches!(command.over_all_keys(), Some(AllKeys::FlushAll)) => {
                 self.flush_all(command, order)
             }
-            Some(Route::Consensus(shards)) => return self.start_in_group(shards, command, order),
+            Some(Route::Consensus(shards)) => {
+                return self.start_in_group(keyspace, shards, command, order);
+            }
             Some(Route::PrimaryReplica(id)) => {
+                if let Some(ticket) = self.begin_run_with(keyspace, command, order) {
+                    return Started::Sliced(ticket);
+                }
                 return self.primary_replica.dispatcher.execute(id, command, order);
             }
             Some(Route::Cache) => self.cache.execute_command(command, order),
@@ -85,7 +90,8 @@ impl Node {
     /// Starts a command in a Paxos or Raft keyspace.
     #[inline]
     fn start_in_group(
-        &self,
+        self: &Rc<Node>,
+        keyspace: u8,
         shards: Shards,
         command: &Invocation<'_>,
         order: &PipelineOrder,
@@ -104,7 +110,7 @@ impl Node {
         } else {
             None
         };
-        if let Some(ticket) = ticket {
+        if let Some(ticket) = ticket.or_else(|| self.begin_run_with(keyspace, command, order)) {
             return Started::Sliced(ticket);
         }
 

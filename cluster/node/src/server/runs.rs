@@ -2,7 +2,7 @@
 //! flush apiece. `pipeline::runs` decides which commands those are.
 //!
 //! A run goes as one transaction. That is stronger than the order of a pipeline, and as in `EXEC` a command that
-//! fails affects no other.
+//! fails affects no other. It is also how commands of different shards keep their order without waiting for each other.
 //!
 //! **Invariant.** A command runs alone only if the transaction cannot have changed anything that it reads or
 //! writes, or as a read that follows all writes of its run.
@@ -88,6 +88,19 @@ struct Place {
 }
 
 impl Node {
+    /// Like `add_command_to_run`, for a command that has no waiting one before it.
+    #[inline]
+    pub(super) fn begin_run_with(
+        self: &Rc<Node>,
+        keyspace: u8,
+        command: &Invocation<'_>,
+        order: &PipelineOrder,
+    ) -> Option<Ticket> {
+        let may_begin =
+            order.may_begin_run() && !order.has_waiters() && order.orders_all_keys(&self.context);
+        may_begin.then(|| self.add_command_to_run(keyspace, command, order))?
+    }
+
     /// Adds a command to a run. Returns `None` if it should start by itself.
     pub(super) fn add_command_to_run(
         self: &Rc<Node>,
@@ -117,7 +130,7 @@ impl Node {
         transaction: &mut Transaction,
         order: &PipelineOrder,
     ) -> Option<Ticket> {
-        if order.is_idle()
+        if order.is_idle() && !order.may_begin_run()
             || !transaction.watches.is_empty()
             || transaction.has_tokens()
             || transaction.covers_all_keys()
@@ -159,6 +172,9 @@ impl Node {
         let (kind, slots) = match route {
             Route::Cache | Route::Local(_) => return None,
             _ if has_scripts => (Kind::Exclusive, Slots::None),
+            _ if self.keeps_order_in(route, order) && (is_write || !order.reads_replicas()) => {
+                return self.find_ordered_place(keyspace, route, is_write, &slots, order);
+            }
             _ if is_write || self.context.orders_reads_by_key() => (Kind::Write, slots),
             Route::PrimaryReplica(_) => (Kind::Write, slots),
             Route::MultiMaster(_) => (Kind::SerialRead, slots),
@@ -166,6 +182,53 @@ impl Node {
         };
         let (scope, open_run) = order.find_run(kind, &slots)?;
         Some(Place { keyspace, route, phase: Phase::of(kind, &slots), scope, open_run })
+    }
+
+    /// Like `find_place`, where the connection has one order for all keys.
+    fn find_ordered_place(
+        &self,
+        keyspace: u8,
+        route: Route,
+        is_write: bool,
+        slots: &Slots,
+        order: &PipelineOrder,
+    ) -> Option<Place> {
+        let mut shards = slots.as_slice().iter().map(|slot| self.locate_slot(route, *slot));
+        let first = shards.next()?;
+        let shard = first.filter(|_| shards.all(|other| other == first));
+
+        let (phase, is_round_trip) = match (route, shard) {
+            (Route::Consensus(_), Some((group, _))) if !is_write => {
+                (Phase::ShardReads(group), false)
+            }
+            (Route::Consensus(shards), Some((group, is_local))) => {
+                (Phase::ShardWrites(group), !is_local || 1 < shards.count)
+            }
+            (_, Some((_, is_local))) => (Phase::Exclusive, !is_local),
+            (_, None) => (Phase::Exclusive, true),
+        };
+        let (scope, open_run) = order.find_ordered_run(phase, is_round_trip)?;
+
+        // A write through another node has no position in this node's log, so the next one waits for its reply.
+        let is_forwarded = is_write && shard.is_some_and(|(_, is_local)| !is_local);
+        let phase = if is_forwarded { Phase::Exclusive } else { phase };
+        Some(Place { keyspace, route, phase, scope, open_run })
+    }
+
+    fn keeps_order_in(&self, route: Route, order: &PipelineOrder) -> bool {
+        route.has_leaders() && order.orders_all_keys(&self.context)
+    }
+
+    /// Returns the group number of a hash slot's shard, and whether this node leads it. Key ranges have none.
+    fn locate_slot(&self, route: Route, slot: u16) -> Option<(u32, bool)> {
+        match route {
+            Route::Consensus(shards) if !shards.are_ranges() => {
+                let group = shards.group_of(slot);
+                Some((group, self.groups.get(group).is_leader()))
+            }
+            Route::PrimaryReplica(id) => self.primary_replica.dispatcher.locate(id, slot),
+            _ => None,
+        }
     }
 
     fn add_to_run(
@@ -200,13 +263,24 @@ impl Node {
         let mut run = self.runs.waiting.borrow_mut().remove(&id).expect("a run starts once");
         order.close_run(run.scope, id);
         run.members.retain(|member| !member.responder.is_abandoned());
-        let is_across_slots = run.is_across_slots();
+        let keeps_order = self.keeps_order_in(run.route, &order);
+        order.expect_run(keeps_order && 1 < run.members.len());
+
+        let shard_of = |slot| {
+            self.locate_slot(run.route, slot).filter(|_| keeps_order).map(|(group, _)| group)
+        };
+        let is_scattered = run.is_scattered(|slot| shard_of(slot).unwrap_or(slot.into()));
+        // Without the transaction, ordered commands would take a round trip each. A script may lock any key.
+        let is_joined = keeps_order && run.size.script_count == 0;
+        let may_conflict = is_scattered && !is_joined;
+
         if self.has_keyspace_of(run.keyspace, run.route)
-            && run.gains_from_transaction(is_across_slots)
-            && (!is_across_slots || order.may_try_across_slots())
+            && run.gains_from_transaction(is_scattered)
+            && (!may_conflict || order.may_try_across_slots())
         {
-            let reply = self.start_together(&run).reply().await;
-            if is_across_slots {
+            let nesting = if is_joined { Nesting::Joined } else { Nesting::Tentative };
+            let reply = self.start_together(&run, nesting).reply().await;
+            if may_conflict {
                 order.record_try_across_slots(!reply.is_error());
             }
             run.members = distribute(run.members, reply);
@@ -215,7 +289,7 @@ impl Node {
     }
 
     /// The reply is that of `EXEC`.
-    fn start_together(self: &Rc<Node>, run: &Run) -> Execution {
+    fn start_together(self: &Rc<Node>, run: &Run, nesting: Nesting) -> Execution {
         let mut statements = Vec::with_capacity(run.size.statement_count);
         for member in &run.members {
             match &member.request {
@@ -223,7 +297,7 @@ impl Node {
                 Request::Statements(own) => statements.extend_from_slice(own),
             }
         }
-        let order = run.order.nested(Nesting::Tentative);
+        let order = run.order.nested(nesting);
         match run.route {
             Route::MultiMaster(id) => self.multi_master.execute_run(id, statements, &order),
             _ => self.start_transaction(run.keyspace, statements, &[], &order),
@@ -272,30 +346,26 @@ impl Node {
 }
 
 impl Run {
-    fn is_across_slots(&self) -> bool {
-        let mut all = Slots::None;
-        for member in self.members.iter().filter(|_| self.scope == RunScope::Connection) {
-            match &member.request {
-                Request::Command(command) => {
-                    command.borrowed().keys().for_each(|key| all.add(slots::slot(key)));
-                }
-                Request::Statements(own) => {
-                    own.iter().flat_map(Statement::keys).for_each(|key| all.add(slots::slot(key)));
-                }
-            }
-            if matches!(all, Slots::Several(_)) {
-                return true;
-            }
-        }
-        false
+    /// Returns whether its hash slots belong to more than one part.
+    fn is_scattered(&self, part_of: impl Fn(u16) -> u32) -> bool {
+        let mut first = None;
+        let mut is_other = |key: &[u8]| {
+            let part = part_of(slots::slot(key));
+            *first.get_or_insert(part) != part
+        };
+        self.scope == RunScope::Connection
+            && self.members.iter().any(|member| match &member.request {
+                Request::Command(command) => command.borrowed().keys().any(&mut is_other),
+                Request::Statements(own) => own.iter().flat_map(Statement::keys).any(&mut is_other),
+            })
     }
 
-    fn gains_from_transaction(&self, is_across_slots: bool) -> bool {
+    fn gains_from_transaction(&self, is_scattered: bool) -> bool {
         let phase_count =
             self.members.chunk_by(|one, next| one.phase.is_shared_with(next.phase)).count();
         match self.scope {
             RunScope::Slot(..) => 1 < self.members.len(),
-            RunScope::Connection if !is_across_slots => 1 < phase_count,
+            RunScope::Connection if !is_scattered => 1 < phase_count,
             RunScope::Connection => {
                 PHASE_COUNT_MIN <= phase_count && !matches!(self.route, Route::MultiMaster(_))
             }

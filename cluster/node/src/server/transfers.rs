@@ -96,7 +96,9 @@ impl Node {
                 Some(order.enter(Kind::Read, slots))
             }
             Route::Consensus(_) => Some(order.enter(Kind::Read, Slots::None)),
-            Route::PrimaryReplica(_) => Some(order.enter(Kind::Write, slots)),
+            Route::PrimaryReplica(_) => {
+                Some(order.enter(Kind::Write, order.widen(slots, &self.context)))
+            }
             _ => None,
         };
 

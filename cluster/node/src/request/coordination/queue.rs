@@ -1,6 +1,7 @@
 //! Queues the transactions of one coordinator that have a key in common, and commits them together.
 //!
-//! Run concurrently, all but one would have a conflict, and each would hold the key for a whole commit.
+//! Run concurrently, all but one would have a conflict, and each would hold the key for a whole commit. The runs of
+//! pipelines are queued too, so that they share their requests and log entries.
 //!
 //! **Invariant.** A batch has the results of its members run one after the other. If it fails without an
 //! effect, each member runs alone, so none gets the error of another.
@@ -86,8 +87,14 @@ pub(crate) async fn coordinate<C: Coordinator>(
     request: Conditional,
     caller: Caller,
 ) -> Result<(Reply, ReadSet), Reply> {
-    let keys = request.transaction.keys().take(KEY_COUNT_MAX);
-    let keys = Vec::from_iter(keys.map(|key| (C::id_of(keyspace), digest(0, key))));
+    let id = C::id_of(keyspace);
+    let keys = match caller.order.is_joined() {
+        // The runs of all connections have one queue for those that write, and one for the others.
+        true => vec![(id, request.transaction.only_reads().into())],
+        false => Vec::from_iter(
+            request.transaction.keys().take(KEY_COUNT_MAX).map(|key| (id, digest(0, key))),
+        ),
+    };
     let running =
         keys.iter().find_map(|key| coordinator.queues().by_key.borrow().get(key).cloned());
     let (result, receiver) = oneshot::channel();

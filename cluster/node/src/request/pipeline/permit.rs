@@ -6,7 +6,7 @@ use evenkeel_core::planted::PlantedBug;
 use tokio::sync::oneshot;
 
 use super::slot_queues::Stage;
-use super::{Entry, Kind, Permit, ReadInterval, Waiter};
+use super::{Entry, Kind, Permit, Phase, ReadInterval, Waiter};
 
 impl Permit {
     /// Records that the write is in an open batch, until `set_logged`. Returns whether it is the first of its
@@ -32,7 +32,9 @@ impl Permit {
         let mut state = self.state.borrow_mut();
         state.unfinished += 1; // This permit's drop subtracts one.
         state.slot_queues.set(self.id, &slots, Stage::Waiting);
-        state.blocked.insert(self.id, Waiter { kind, slots, sender });
+        state
+            .blocked
+            .insert(self.id, Waiter { phase: Phase::of(kind, &slots), kind, slots, sender });
         Entry::Later(receiver)
     }
 

@@ -9,7 +9,7 @@ use std::rc::Rc;
 
 use evenkeel_core::planted::PlantedBug;
 
-use super::{Entry, Kind, Phase, PipelineOrder, Slots, State};
+use super::{Entry, Kind, Phase, PipelineOrder, SHARD_QUEUE, Slots, State};
 
 /// After a failure, at most this many runs across hash slots are not tried as a transaction.
 const SKIPPED_COUNT_MAX: u8 = 16;
@@ -39,6 +39,8 @@ pub(crate) enum Nesting {
     Innermost,
     /// Its one command is the transaction of a whole run, which may be given up at a conflict.
     Tentative,
+    /// Its one command is the transaction of a whole run, which commits with those of other connections.
+    Joined,
 }
 
 #[derive(Debug, Default)]
@@ -84,10 +86,10 @@ impl PipelineOrder {
         if let Some(id) = state.open_runs.of_connection {
             return Some((RunScope::Connection, Some(id)));
         }
-        let follows_other_phase = state.queue.back().is_some_and(|last| {
-            let last_phase = Phase::of(last.kind, &last.slots);
-            last_phase != phase && last_phase != Phase::Exclusive
-        });
+        let follows_other_phase = state
+            .queue
+            .back()
+            .is_some_and(|last| last.phase != phase && last.phase != Phase::Exclusive);
         let mut latest = state.queue.iter().rev().take(COMPARED_COUNT_MAX);
         let follows_own_slot =
             matches!(slots, Slots::One(_)) && latest.any(|it| it.slots == *slots);
@@ -101,6 +103,36 @@ impl PipelineOrder {
             && state.slot_queues.has_waiting(slot);
         let open = state.open_runs.by_slot.get(&slot).copied();
         (may_form && is_blocked).then_some((RunScope::Slot(slot, phase), open))
+    }
+
+    /// Returns whether `find_ordered_run` may find a run although no command waits.
+    #[inline]
+    pub(crate) fn may_begin_run(&self) -> bool {
+        self.state.borrow().unfinished != 0 || self.connection.borrow().expects_run
+    }
+
+    /// Like `find_run`, where the connection has one order for all keys. `is_round_trip` says whether a further
+    /// command is likely to wait for the reply to this one.
+    pub(crate) fn find_ordered_run(
+        &self,
+        phase: Phase,
+        is_round_trip: bool,
+    ) -> Option<(RunScope, Option<RunId>)> {
+        let state = self.state.borrow();
+        let belongs_in_run = if state.nesting != Nesting::Outermost {
+            false
+        } else if !state.queue.is_empty() || !state.may_join(phase) {
+            true
+        } else if state.unfinished == 0 {
+            is_round_trip && self.connection.borrow().expects_run
+        } else {
+            is_round_trip && state.slot_queues.is_stalled(SHARD_QUEUE)
+        };
+        belongs_in_run.then_some((RunScope::Connection, state.open_runs.of_connection))
+    }
+
+    pub(crate) fn expect_run(&self, is_expected: bool) {
+        self.connection.borrow_mut().expects_run = is_expected;
     }
 
     /// Enters a new run.
@@ -134,7 +166,11 @@ impl PipelineOrder {
     pub(crate) fn nested(&self, nesting: Nesting) -> PipelineOrder {
         let outer = self.state.borrow();
         let state = State {
-            nesting: if outer.nesting == Nesting::Tentative { outer.nesting } else { nesting },
+            nesting: if matches!(outer.nesting, Nesting::Tentative | Nesting::Joined) {
+                outer.nesting
+            } else {
+                nesting
+            },
             options: outer.options,
             queued_us: outer.queued_us,
             ..State::default()
@@ -154,6 +190,11 @@ impl PipelineOrder {
     /// See `Nesting::Tentative`.
     pub(crate) fn is_tentative(&self) -> bool {
         self.state.borrow().nesting == Nesting::Tentative
+    }
+
+    /// See `Nesting::Joined`.
+    pub(crate) fn is_joined(&self) -> bool {
+        self.state.borrow().nesting == Nesting::Joined
     }
 
     /// Returns whether the next run across hash slots should be tried as a transaction.

@@ -1,7 +1,8 @@
 //! Consecutive `GET`s of a Paxos or Raft keyspace that share one place in their pipeline.
 //!
 //! Each takes effect when it reaches its leader, which serves it at once under its lease or refuses it. All reads of a
-//! group go to the same node, in order, so they need no intervals. After a refusal, that read and all later ones
+//! group go to the same node, in order, so they need no intervals. So do those of all groups, where the connection has
+//! one order for all keys. After a refusal, that read and all later ones
 //! become ordinary reads.
 //!
 //! **Invariant.** A reply is held until all earlier reads have theirs.
@@ -13,7 +14,7 @@ use evenkeel_core::planted::PlantedBug;
 use evenkeel_wire::arguments::List;
 use evenkeel_wire::reply::Reply;
 
-use super::{Caller, Kind, Permit, Phase, PipelineOrder, Slots, State};
+use super::{Caller, Entry, Kind, Phase, PipelineOrder, Slots, State};
 use crate::diagnostics::buggify::batch_limit;
 use crate::request::slice::{Hold, Responder, Ticket};
 
@@ -28,6 +29,8 @@ const RETAINED_READ_COUNT: usize = 32;
 pub(crate) struct ReadTarget {
     pub(crate) group: u32,
     pub(crate) leader: ReplicaId,
+    /// The reads of other groups must not overtake it either.
+    pub(crate) orders_all_keys: bool,
 }
 
 /// A read in flight.
@@ -40,7 +43,7 @@ pub(crate) struct SlicedRead {
 pub(crate) struct RepeatedRead {
     pub(crate) group: u32,
     pub(crate) caller: Caller,
-    pub(crate) permit: Permit,
+    pub(crate) entry: Entry,
     pub(crate) responder: Responder,
 }
 
@@ -67,10 +70,13 @@ impl SlicedReads {
         }
     }
 
-    /// Returns the node to which the unfinished reads of a group have gone.
+    /// Returns the node that has the unfinished reads which a read of this group must follow.
     #[inline]
     fn leader_of(&self, group: u32) -> Option<ReplicaId> {
-        let latest = self.held.iter().rfind(|read| read.target.group == group);
+        let latest = self
+            .held
+            .iter()
+            .rfind(|read| read.target.orders_all_keys || read.target.group == group);
         latest.map(|read| read.target.leader)
     }
 }
@@ -178,15 +184,21 @@ impl SlicedRead {
             held.truncate(1);
         }
         state.unfinished = 0;
+        let later = std::mem::take(&mut state.queue);
+        drop(state);
+
         let repeat = |HeldRead { target, started_us, hold }| {
-            let id = state.join(Phase::Reads);
-            let permit = state.grant(id, Kind::Read, Slots::None, &self.order.state);
+            let slots =
+                if target.orders_all_keys { Slots::Shard(target.group) } else { Slots::None };
+            let entry = self.order.enter(Kind::Read, slots);
             let queued_us = caller.queued_us.or(Some(started_us));
             let caller = Caller { queued_us, ..caller.clone() };
-            RepeatedRead { group: target.group, caller, permit, responder: hold.repeat() }
+            RepeatedRead { group: target.group, caller, entry, responder: hold.repeat() }
         };
         let repeated = held.into_iter().map(repeat).collect();
 
+        let mut state = self.order.state.borrow_mut();
+        state.queue.extend(later);
         state.admit_waiters(&self.order.state);
         repeated
     }

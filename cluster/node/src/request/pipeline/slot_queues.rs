@@ -49,7 +49,7 @@ impl SlotQueues {
             (Stage::Reading, _) => kind == Kind::Read,
             (Stage::Logged, Kind::Read) => PlantedBug::ReadOvertakesLoggedWrite.is_planted(),
             (Stage::Writing, Kind::Read) => false,
-            (Stage::Logged, _) if matches!(slots, Slots::One(_)) => true,
+            (Stage::Logged, _) if matches!(slots, Slots::One(_) | Slots::Shard(_)) => true,
             (Stage::Logged | Stage::Writing, _) => PlantedBug::WriteOvertakes.is_planted(),
         };
         self.of(slots).all(|queue| queue.commands[..queue.position(id)].iter().rev().all(allows))
@@ -63,6 +63,14 @@ impl SlotQueues {
     pub(super) fn has_waiting(&self, slot: u16) -> bool {
         let is_waiting = |queue: &Queue| matches!(queue.commands.last(), Some((_, Stage::Waiting)));
         self.of(&Slots::One(slot)).any(is_waiting)
+    }
+
+    /// Returns whether a further write of a hash slot is certain to wait.
+    pub(super) fn is_stalled(&self, slot: u16) -> bool {
+        let is_stalled = |queue: &Queue| {
+            matches!(queue.commands.last(), Some((_, Stage::Waiting | Stage::Writing)))
+        };
+        self.of(&Slots::One(slot)).any(is_stalled)
     }
 
     /// Returns the oldest waiting command of each slot.

@@ -12,7 +12,7 @@ use evenkeel_runtime as runtime;
 use evenkeel_wire::peer::primary_replica::EncodedWork;
 use evenkeel_wire::reply::Reply;
 
-use super::{Lookup, Router};
+use super::{Job, Lookup, Router};
 use crate::api::{Execution, Ticket};
 use crate::command::{Invocation, OwnedInvocation};
 use crate::config::ClusterMode;
@@ -70,7 +70,8 @@ impl Router {
         if !is_local && !self.may_forward_in_slice() {
             return None;
         }
-        let target = ReadTarget { group, leader };
+        let target =
+            ReadTarget { group, leader, orders_all_keys: order.orders_all_keys(&self.context) };
         if !is_local {
             let (ticket, read) = order.add_sliced_read(target, command.arguments, now.0)?;
             forward(target, read);
@@ -91,11 +92,11 @@ impl Router {
     /// Starts a read that was not served again as an ordinary one, with all later ones of its connection.
     pub(crate) fn repeat_reads(self: &Rc<Self>, read: SlicedRead) {
         self.sliced_reads.skipped_count.set(batch_limit(SKIPPED_COUNT, "reads-after-refusal"));
-        for RepeatedRead { group, caller, permit, responder } in read.repeat() {
+        for RepeatedRead { group, caller, entry, responder } in read.repeat() {
             Probe::SlicedReadsRepeated.reach();
             let command = OwnedInvocation::parse(EncodedWork::arguments_of(&responder.request()));
             let task = Task::Command(command.expect("the command was valid when it was encoded"));
-            match self.start_one(Request::new(group, task), Kind::Read, caller, permit) {
+            match self.start_job(Job::One(Request::new(group, task)), Kind::Read, caller, entry) {
                 Execution::Done(reply) => responder.answer(reply),
                 Execution::Pending(reply) => drop(runtime::spawn(responder.answer_with(reply))),
             }

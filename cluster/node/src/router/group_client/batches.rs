@@ -195,11 +195,11 @@ impl GroupClient {
         self: &Rc<Self>,
         id: BatchId,
         command: OwnedInvocation,
-        slot: u16,
+        slots: Slots,
         order: &PipelineOrder,
     ) -> Started {
         let caller = Caller::new(order);
-        if let Some(permit) = order.enter_free_slot(slot, Some(id)) {
+        if let Some(permit) = order.enter_free_slot(&slots, Some(id)) {
             return Started::Sliced(self.join_as(
                 id,
                 command,
@@ -212,7 +212,7 @@ impl GroupClient {
             permit,
             caller,
         };
-        let mut receiver = match order.enter(Kind::Batched(id), Slots::One(slot)) {
+        let mut receiver = match order.enter(Kind::Batched(id), slots) {
             Entry::Now(permit) => {
                 return Started::Sliced(self.join_as(id, command, member_of(permit, caller)));
             }
