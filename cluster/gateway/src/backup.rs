@@ -1,8 +1,12 @@
 //! Writes a backup file: the keyspace definitions and the accounts, a snapshot of each Paxos or Raft
 //! shard, and a scan of each multi-master keyspace. `evenkeel_wire::backup` has the format.
 //!
+//! **Invariant.** All snapshots are from one instant, so the loss of one starts the whole file again.
+//!
 //! The API and the command-line tool differ only in their `Source` and their `Sink`.
 #![expect(async_fn_in_trait, reason = "a backup runs on one thread")]
+
+use std::collections::VecDeque;
 
 use bytes::Bytes;
 use evenkeel_node::api::redis_port::database_number;
@@ -21,10 +25,13 @@ pub use crate::security::credentials::store::ACCOUNTS_KEY;
 /// The `COUNT` of each `SCAN`. The siblings of that many keys may be in memory together.
 pub const SCAN_COUNT: &[u8] = b"128";
 
+/// How often a scan keeps the waiting snapshots from being dropped as idle, in microseconds.
+const KEEPALIVE_US: u64 = 2_000_000;
+
 /// Why a step of a backup did not complete.
 #[derive(Debug)]
 pub enum Stop<E> {
-    /// What was read since the last commit must be read again. From `write`, it means the whole backup.
+    /// The backup must start again.
     Lost(String),
     /// The data cannot be put in a backup.
     Invalid(String),
@@ -63,7 +70,7 @@ pub trait Source<E> {
     async fn begin(&mut self, keyspace: &Keyspace, shard: u16) -> Step<SnapshotBegun, E>;
 
     /// See `Node::begin_keyspace_backup`.
-    async fn begin_all(&mut self, keyspace: &Keyspace) -> Step<Vec<SnapshotBegun>, E>;
+    async fn begin_all(&mut self, keyspaces: &[&Keyspace]) -> Step<Vec<SnapshotBegun>, E>;
 
     /// Returns a part of a snapshot, or `None` after the last.
     async fn part(&mut self, snapshot: &SnapshotBegun, index: u64) -> Step<Option<Bytes>, E>;
@@ -92,10 +99,7 @@ pub trait Sink<E> {
     /// Appends whole frames.
     async fn write(&mut self, frames: Vec<u8>) -> Result<(), E>;
 
-    /// Declares that the frames so far will not be discarded.
-    fn commit(&mut self) -> Result<(), E>;
-
-    /// Discards the frames since the last `commit`, or gives up.
+    /// Discards all frames, or gives up.
     async fn roll_back(&mut self, reason: String) -> Result<(), E>;
 }
 
@@ -113,24 +117,44 @@ pub async fn read_header<E>(source: &mut impl Source<E>) -> Step<Header, E> {
 pub async fn write<E>(
     source: &mut impl Source<E>,
     sink: &mut impl Sink<E>,
-    mut header: Header,
+    header: Header,
     keyspaces: Vec<Keyspace>,
     accounts: &[u8],
 ) -> Step<(), E> {
     let manifest = manifest(keyspaces);
     let default = default_keyspace(header.shard_count as u16);
-    let mut frames = encode_manifest(&manifest, accounts);
-    for (stream, keyspace) in [&default].into_iter().chain(manifest.with_keys()).enumerate() {
-        header.id = manifest.stream_id(stream);
-        header.shard_count = if is_multi_master(keyspace) { 1 } else { keyspace.shards.into() };
-        let writer = Writer::begin(&header, &mut frames);
-        sink.write(std::mem::take(&mut frames)).await?;
-        let mut stream = Stream { source, sink, header: &header, keyspace, writer };
-        stream.copy_keyspace().await?;
-        stream.writer.end(clock::wall_ms(), &mut frames);
-        source.finish(keyspace)?;
+    let keyspaces = Vec::from_iter([&default].into_iter().chain(manifest.with_keys()));
+    let with_log = Vec::from_iter(keyspaces.iter().copied().filter(|it| !is_multi_master(it)));
+
+    loop {
+        let mut waiting = Waiting::of(source.begin_all(&with_log).await?);
+        let written: Step<(), E> = async {
+            let mut frames = encode_manifest(&manifest, accounts);
+            for (stream, keyspace) in keyspaces.iter().enumerate() {
+                let shard_count =
+                    if is_multi_master(keyspace) { 1 } else { keyspace.shards.into() };
+                let header =
+                    &Header { id: manifest.stream_id(stream), shard_count, ..header.clone() };
+                let writer = Writer::begin(header, &mut frames);
+                sink.write(std::mem::take(&mut frames)).await?;
+
+                let mut stream =
+                    Stream { source, sink, header, keyspace, writer, waiting: &mut waiting };
+                stream.copy_keyspace().await.map_err(|stop| stop.in_keyspace(keyspace))?;
+                stream.writer.end(clock::wall_ms(), &mut frames);
+                source.finish(keyspace)?;
+            }
+            Ok(sink.write(frames).await?)
+        }
+        .await;
+
+        // Releasing the last snapshot releases all.
+        if let Some(last) = waiting.snapshots.back() {
+            source.release(last).await;
+        }
+        let Err(Stop::Lost(reason)) = written else { return written };
+        sink.roll_back(reason).await?;
     }
-    Ok(sink.write(frames).await?)
 }
 
 /// Leaves out a document without accounts, so that earlier releases can read the backup.
@@ -186,6 +210,38 @@ impl<E> From<E> for Stop<E> {
     }
 }
 
+impl<E> Stop<E> {
+    fn in_keyspace(self, keyspace: &Keyspace) -> Stop<E> {
+        match self {
+            Stop::Lost(reason) => Stop::Lost(format!("`{}`: {reason}", keyspace.name)),
+            other => other,
+        }
+    }
+}
+
+/// The open snapshots that have not been copied, in the order of the file.
+struct Waiting {
+    snapshots: VecDeque<SnapshotBegun>,
+    /// A request for any of them keeps all open.
+    first: Option<SnapshotBegun>,
+    kept_open_us: u64,
+}
+
+impl Waiting {
+    fn of(snapshots: Vec<SnapshotBegun>) -> Waiting {
+        Waiting { first: snapshots.first().cloned(), snapshots: snapshots.into(), kept_open_us: 0 }
+    }
+
+    async fn keep_open<E>(&mut self, source: &mut impl Source<E>) {
+        let is_due =
+            !self.snapshots.is_empty() && self.kept_open_us + KEEPALIVE_US <= clock::monotonic_us();
+        if let Some(first) = self.first.as_ref().filter(|_| is_due) {
+            self.kept_open_us = clock::monotonic_us();
+            let _is_released = source.part(first, 0).await;
+        }
+    }
+}
+
 /// The part of the file that has the keys of one keyspace.
 struct Stream<'a, R, W> {
     source: &'a mut R,
@@ -193,6 +249,7 @@ struct Stream<'a, R, W> {
     header: &'a Header,
     keyspace: &'a Keyspace,
     writer: Writer,
+    waiting: &'a mut Waiting,
 }
 
 impl<R, W> Stream<'_, R, W> {
@@ -202,65 +259,21 @@ impl<R, W> Stream<'_, R, W> {
         W: Sink<E>,
     {
         if is_multi_master(self.keyspace) {
-            return self.with_retries("shard 0", Self::copy_by_scan).await;
-        } else if self.with_retries("the shards", Self::copy_together).await? {
-            return Ok(());
+            return self.copy_by_scan().await;
         }
-        // One snapshot at a time holds less memory and disk space, and is cheaper to repeat.
+
+        // A node of an earlier release opens the snapshots of one keyspace, or of one shard, at a time.
+        if self.waiting.first.is_none() {
+            self.waiting.snapshots = self.source.begin_all(&[self.keyspace]).await?.into();
+        }
         for shard in 0..self.header.shard_count as u16 {
-            let copy = async |this: &mut Self| {
-                let snapshot = this.source.begin(this.keyspace, shard).await?;
-                this.copy_snapshots(&[snapshot]).await
-            };
-            self.with_retries(&format!("shard {shard}"), copy).await?;
-        }
-        let Some(last) = self.source.begin_all(self.keyspace).await?.pop() else { return Ok(()) };
-        self.source.release(&last).await;
-        Err(Stop::Lost(format!(
-            "`{}` had its first transaction across shards while it was read: take the backup again",
-            self.keyspace.name
-        )))
-    }
-
-    /// Discards what `copy` has written and repeats it, for as long as the sink allows.
-    async fn with_retries<T, E>(
-        &mut self,
-        what: &str,
-        copy: impl AsyncFn(&mut Self) -> Step<T, E>,
-    ) -> Step<T, E>
-    where
-        W: Sink<E>,
-    {
-        self.sink.commit()?;
-        let before = self.writer.progress().clone();
-        loop {
-            let copied = copy(self).await;
-            let Err(Stop::Lost(reason)) = copied else { return copied };
-            self.sink.roll_back(format!("{what} of `{}`: {reason}", self.keyspace.name)).await?;
-            self.writer.rollback(before.clone());
-        }
-    }
-
-    /// Copies all shards if transactions have spanned them. Returns whether it did.
-    async fn copy_together<E>(&mut self) -> Step<bool, E>
-    where
-        R: Source<E>,
-        W: Sink<E>,
-    {
-        let all = self.source.begin_all(self.keyspace).await?;
-        self.copy_snapshots(&all).await.map(|()| !all.is_empty())
-    }
-
-    async fn copy_snapshots<E>(&mut self, all: &[SnapshotBegun]) -> Step<(), E>
-    where
-        R: Source<E>,
-        W: Sink<E>,
-    {
-        for snapshot in all {
-            let copied = self.copy_snapshot(snapshot).await;
-            // Releasing the last snapshot releases all.
-            self.source.release(if copied.is_ok() { snapshot } else { &all[all.len() - 1] }).await;
-            copied?;
+            if self.waiting.snapshots.is_empty() {
+                self.waiting.snapshots.push_back(self.source.begin(self.keyspace, shard).await?);
+            }
+            let snapshot = self.waiting.snapshots[0].clone();
+            self.copy_snapshot(&snapshot).await?;
+            self.waiting.snapshots.pop_front();
+            self.source.release(&snapshot).await;
         }
         Ok(())
     }
@@ -302,8 +315,10 @@ impl<R, W> Stream<'_, R, W> {
         let mut cursor = 0;
 
         loop {
+            self.waiting.keep_open(self.source).await;
             let (next, mut keys) = self.source.scan(self.keyspace, cursor).await?;
             while !keys.is_empty() {
+                self.waiting.keep_open(self.source).await;
                 let found = self.source.siblings(self.keyspace, &keys).await?;
 
                 let mut parts = Vec::new();

@@ -196,17 +196,28 @@ impl SnapshotClient {
             .ok_or_else(unexpected_reply)
     }
 
-    /// Takes snapshots of all shards that hold each transaction whole or not at all. Ending the last
-    /// one ends all. Returns none if the keyspace has had no transaction across shards.
+    /// Takes snapshots of all shards of a keyspace at one instant. Ending the last one ends all. Returns none if the
+    /// cluster is too old for that.
     ///
     /// # Errors
     /// The same as for `begin`.
     pub async fn begin_all(&mut self, keyspace: &str) -> Result<Vec<SnapshotInfo>, ClientError> {
-        // The earlier releases, which have no such transactions, reply with these errors.
+        self.begin_together(&[keyspace]).await
+    }
+
+    /// Like `begin_all`, for several keyspaces at the same instant. The snapshots are in their order.
+    ///
+    /// # Errors
+    /// The same as for `begin`.
+    pub async fn begin_together(
+        &mut self,
+        keyspaces: &[&str],
+    ) -> Result<Vec<SnapshotInfo>, ClientError> {
+        // Earlier releases reply with these errors.
         let is_unknown = |text: &str| {
             text.starts_with("ERR unknown subcommand") || text.starts_with("ERR the shard: ")
         };
-        match self.keyspace_command(&["SNAPSHOT", keyspace, "ALL"]).await {
+        match self.keyspace_command(&[&["SNAPSHOT"], keyspaces, &["ALL"]].concat()).await {
             Ok(Reply::Array(all)) => {
                 all.iter().map(|it| parse_snapshot_info(it).ok_or_else(unexpected_reply)).collect()
             }

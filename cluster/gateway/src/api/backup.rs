@@ -186,9 +186,9 @@ impl Source<ApiError> for NodeSource {
         Ok(self.retry(begin).await?)
     }
 
-    async fn begin_all(&mut self, keyspace: &Keyspace) -> Step<Vec<SnapshotBegun>, ApiError> {
-        let begin =
-            async || Ok(Rc::clone(&self.node).begin_keyspace_backup(keyspace.number).await?);
+    async fn begin_all(&mut self, keyspaces: &[&Keyspace]) -> Step<Vec<SnapshotBegun>, ApiError> {
+        let numbers = || keyspaces.iter().map(|keyspace| keyspace.number).collect();
+        let begin = async || Ok(Rc::clone(&self.node).begin_keyspace_backup(numbers()).await?);
         Ok(self.retry(begin).await?)
     }
 
@@ -306,10 +306,6 @@ impl Sink<ApiError> for Response {
     async fn write(&mut self, frames: Vec<u8>) -> Result<()> {
         self.frames.extend(frames);
         if self.frames.len() < PART_SIZE / 2 { Ok(()) } else { self.send().await }
-    }
-
-    fn commit(&mut self) -> Result<()> {
-        Ok(())
     }
 
     async fn roll_back(&mut self, reason: String) -> Result<()> {

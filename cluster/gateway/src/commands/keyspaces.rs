@@ -43,8 +43,8 @@ const USAGE: &[&str] = &[
     "    Like EVENKEEL SHARDS, for a Paxos or Raft keyspace.",
     "SNAPSHOT <name> <shard>",
     "    Like EVENKEEL SNAPSHOT BEGIN, for a Paxos or Raft keyspace.",
-    "SNAPSHOT <name> ALL",
-    "    Takes snapshots of all shards together if the keyspace has had transactions across shards.",
+    "SNAPSHOT <name> [<name> ...] ALL",
+    "    Takes snapshots of all shards of these keyspaces at one instant.",
     "SCAN <name> <cursor>",
     "    Like SCAN, for the backup of a multi-master keyspace where SCAN is disabled.",
     "RENEW-VERSIONS",
@@ -181,8 +181,8 @@ fn subcommand<S: Service>(
                 states.await.map_or_else(Reply::from, |it| admin::shards_reply(&it))
             })
         }
-        ("SNAPSHOT", [name, all]) if all.eq_ignore_ascii_case("ALL") => {
-            snapshot_all(service, name)?
+        ("SNAPSHOT", [names @ .., all]) if !names.is_empty() && all.eq_ignore_ascii_case("ALL") => {
+            snapshot_all(service, names)?
         }
         ("SNAPSHOT", [name, shard]) => {
             let begun =
@@ -208,9 +208,10 @@ fn create_databases<S: Service>(service: &Rc<S>, name: &str) -> Result<Outcome, 
     }))
 }
 
-fn snapshot_all<S: Service>(service: &Rc<S>, name: &str) -> Result<Outcome, String> {
+fn snapshot_all<S: Service>(service: &Rc<S>, names: &[String]) -> Result<Outcome, String> {
     let node = service.node().ok_or("this server has no transactions across shards")?;
-    let begun = node.begin_keyspace_backup(find(&**service, name)?.number);
+    let numbers = names.iter().map(|name| find(&**service, name).map(|it| it.number));
+    let begun = node.begin_keyspace_backup(numbers.collect::<Result<_, _>>()?);
     let list = |all: Vec<_>| Reply::Array(all.iter().map(admin::snapshot_begin_reply).collect());
     Ok(Outcome::pending(async move { begun.await.map_or_else(Reply::from, list) }))
 }

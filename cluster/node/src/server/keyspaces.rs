@@ -1,5 +1,6 @@
 //! The node's interface for listing and changing keyspaces.
 
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use evenkeel_core::placement::VOTER_COUNT_WANTED;
@@ -206,17 +207,25 @@ impl Node {
         self.backup_client.begin_backup(self.durable_shards(keyspace)?, shard).await
     }
 
-    /// Like `begin_backup`, for all shards at once, so that the snapshots hold each transaction whole or
-    /// not at all. Ending the last snapshot ends all. Returns none if no transaction has ever committed
-    /// across the shards of this keyspace.
+    /// Like `begin_backup`, for all shards of these keyspaces at one instant. Writes wait meanwhile. The snapshots
+    /// are in the order of the keyspaces, and ending the last one ends all. Returns none below cluster version 4.
     ///
     /// # Errors
     /// The same as for `begin_backup`.
     pub async fn begin_keyspace_backup(
         self: Rc<Node>,
-        keyspace: u8,
+        keyspaces: Vec<u8>,
     ) -> Result<Vec<SnapshotBegun>, RequestError> {
-        self.backup_client.begin_keyspace(self.durable_shards(keyspace)?).await
+        if BTreeSet::from_iter(&keyspaces).len() < keyspaces.len() {
+            return Err(ErrorKind::Rejected.error("a keyspace is named twice"));
+        }
+        let all = keyspaces
+            .iter()
+            .map(|number| self.durable_shards(*number))
+            .collect::<Result<Vec<_>, _>>()?;
+        let begun =
+            evenkeel_runtime::spawn(async move { self.backup_client.begin_keyspaces(&all).await });
+        begun.await.unwrap_or_else(|| Err(ErrorKind::Stopping.error("")))
     }
 
     /// Returns the status of `default` and of `cache`.

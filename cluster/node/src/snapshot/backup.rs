@@ -50,8 +50,11 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// How often to check for an idle client and for low disk space.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Maximum memory that a view may use for the old state of keys that change during the backup.
-const COPY_ON_WRITE_BYTES_MAX: usize = 128 * 1024 * 1024;
+/// Maximum memory that a set may use for the old state of keys that change before they are read.
+const COPY_ON_WRITE_BYTES_MAX: usize = 1024 * 1024 * 1024;
+
+/// A part takes this many changed keys before others.
+const EARLY_KEY_COUNT: usize = 4096;
 
 const _: () = {
     assert!(limits::KEY_SIZE_MAX + limits::VALUE_SIZE_MAX + ENTRY_OVERHEAD + 8 <= BODY_SIZE_MAX);
@@ -252,7 +255,7 @@ impl Backups {
                 && !PlantedBug::BackupHeldForEver.is_planted();
             if is_idle
                 || all.iter().any(|it| it.view.is_invalidated())
-                || BACKUP_COUNT_MAX * scaled(COPY_ON_WRITE_BYTES_MAX) < copied
+                || scaled(COPY_ON_WRITE_BYTES_MAX) < copied
                 || self.context.work_memory().must_stop(copied)
                 || self.quota.is_pressed_by_pins()
                 || self.context.is_closing()
@@ -335,6 +338,7 @@ impl Backups {
     async fn next_part(&self, backup: &Backup) -> Result<Reply, RequestError> {
         let mut parts = std::mem::take(&mut backup.parts.borrow_mut().unsent);
         while parts.is_empty() {
+            backup.view.advance_pre_images(&self.storage.store_of(backup.group), EARLY_KEY_COUNT);
             let Some(entries) =
                 self.fetcher.next_view_keys(backup.group, &backup.view, PART_SIZE).await
             else {

@@ -144,6 +144,27 @@ impl SnapshotView {
         }
     }
 
+    /// Lets `next` return about `count` pre-images before their turn, which frees their memory. The entries are then
+    /// no longer in the order of their hash slots.
+    pub(crate) fn advance_pre_images(&self, store: &Store, count: usize) {
+        let mut buffered = self.buffered.borrow_mut();
+        if !buffered.is_empty() {
+            return;
+        }
+
+        // If its write had no effect, a key is still in the index, and only its pre-image keeps it from a second return.
+        let has_changed = |ViewEntry { slot, key, .. }: &ViewEntry| {
+            !store.may_be_spilled(*slot, key)
+                && store.peek_unspilled(*slot, key).is_none_or(|found| self.index.0 < found.version)
+        };
+        let mut pre_images = self.pre_images.borrow_mut();
+        let changed = pre_images.extract_if(.., |_, saved| saved.iter().all(has_changed));
+        for pre_image in changed.take(count).flat_map(|(_, saved)| saved) {
+            self.pre_image_bytes.update(|bytes| bytes - pre_image_size(&pre_image.key));
+            buffered.push_back(pre_image);
+        }
+    }
+
     /// Returns the next hash slot if its bucket has spilled keys, which must be reloaded first.
     pub(crate) fn spilled_slot(&self, store: &Store) -> Option<u16> {
         self.remaining.borrow().clone().next().filter(|slot| store.spilled_in_bucket(*slot) != 0)

@@ -23,9 +23,9 @@ use crate::output::show;
 use crate::progress::{Progress, mib};
 use crate::{input, listing};
 
-/// Maximum number of attempts to fetch one shard's snapshot.
+/// Maximum number of attempts at a backup.
 const TRIES_MAX: u32 = 10;
-/// Delay before a shard is fetched again.
+/// Delay before the next attempt.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 const REPLY_TIMEOUT: Duration = Duration::from_secs(15);
 
@@ -35,8 +35,7 @@ struct Output {
     /// Reads the frames back for the summary.
     reader: FileReader,
     contents: Contents,
-    /// `reader` and `contents` at the last commit, and the number of rollbacks since.
-    committed: (FileReader, Contents, u32),
+    failed_count: u32,
     progress: Progress,
     /// Rate limit in bytes per second.
     rate: Option<u64>,
@@ -61,10 +60,10 @@ pub(super) fn run(arguments: &CreateArguments) -> Result<(), Failure> {
     let mut may_restart = !input::is_standard_stream(&path);
     let (output, written) = loop {
         let target = Target::create(&path, arguments.force, key.as_ref())?;
-        let (reader, contents, committed) = Default::default();
+        let (reader, contents, failed_count) = Default::default();
         let progress = Progress::new();
         let rate = arguments.rate.map(|rate| rate.0);
-        let mut output = Output { target, reader, contents, committed, progress, rate };
+        let mut output = Output { target, reader, contents, failed_count, progress, rate };
         match block_on(write(arguments, &mut output)) {
             Ok(written) => break (output, written),
             Err(Stop::Lost(reason)) if std::mem::take(&mut may_restart) => {
@@ -166,15 +165,10 @@ impl Sink<Failure> for Output {
         Ok(())
     }
 
-    fn commit(&mut self) -> Result<(), Failure> {
-        self.committed = (self.reader.clone(), self.contents.clone(), 0);
-        self.target.commit()
-    }
-
     async fn roll_back(&mut self, reason: String) -> Result<(), Failure> {
-        let (reader, contents, tries) = &mut self.committed;
-        *tries += 1;
-        if TRIES_MAX <= *tries {
+        self.failed_count += 1;
+        let tries = self.failed_count;
+        if TRIES_MAX <= tries {
             return Err(Failure::new(
                 Exit::Unavailable,
                 format!("after {tries} attempts, cannot fetch {reason}"),
@@ -182,7 +176,7 @@ impl Sink<Failure> for Output {
             .hint("Check `evenkeel status` and the nodes' log messages, then retry."));
         }
         self.progress.note(&format!("retrying {reason}"));
-        (self.reader, self.contents) = (reader.clone(), contents.clone());
+        (self.reader, self.contents) = Default::default();
         sleep(RETRY_DELAY).await;
         self.target.roll_back()
     }

@@ -51,15 +51,10 @@ impl Source<Failure> for RemoteSource {
         Ok(to_begun(begun.map_err(failure)?))
     }
 
-    async fn begin_all(&mut self, keyspace: &Keyspace) -> Step<Vec<SnapshotBegun>, Failure> {
-        Ok(self
-            .client
-            .begin_all(&keyspace.name)
-            .await
-            .map_err(failure)?
-            .into_iter()
-            .map(to_begun)
-            .collect())
+    async fn begin_all(&mut self, keyspaces: &[&Keyspace]) -> Step<Vec<SnapshotBegun>, Failure> {
+        let names = Vec::from_iter(keyspaces.iter().map(|keyspace| keyspace.name.as_str()));
+        let all = self.client.begin_together(&names).await.map_err(failure)?;
+        Ok(all.into_iter().map(to_begun).collect())
     }
 
     async fn part(&mut self, snapshot: &SnapshotBegun, index: u64) -> Step<Option<Bytes>, Failure> {

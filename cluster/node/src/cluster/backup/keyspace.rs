@@ -1,24 +1,23 @@
-//! Opens snapshots of all shards of a keyspace that hold each transaction whole or not at all.
+//! Opens a set of snapshots: those of all shards of some keyspaces, at one instant.
 //!
-//! **Invariant.** Each shard has no intents and the same number of commits before the first snapshot is
-//! opened and after the last. The pause of transactions only makes that likely.
+//! **Invariant.** No client's write takes effect between the first snapshot and the last.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::rc::Rc;
 
-use evenkeel_core::placement::catalog::KeyspaceId;
 use evenkeel_core::planted::PlantedBug;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::error::{ErrorKind, RequestError};
-use futures_util::future::{join_all, try_join_all};
+use evenkeel_wire::reply::Reply;
+use futures_util::future::join_all;
 
 use super::{BackupClient, Token};
 use crate::api::SnapshotBegun;
 use crate::context::{Shards, now};
-use crate::snapshot::{new_set, set_of};
-use crate::task::step::{Action, Summary, decode_reply};
+use crate::request::pipeline::{Caller, PipelineOrder};
+use crate::snapshot::{new_set, set_of, snapshot_gone};
 use crate::task::{Request, Task};
 
 /// How often the holders of a set learn that it is still being read.
@@ -29,40 +28,35 @@ const KEEPALIVE_US: u64 = 5_000_000;
 pub(super) struct Keepalives(RefCell<BTreeMap<u64, u64>>);
 
 impl BackupClient {
-    /// See `Node::begin_keyspace_backup`.
-    pub(crate) async fn begin_keyspace(
+    /// See `Node::begin_keyspace_backup`. The future must not be dropped, because writes would stay paused.
+    pub(crate) async fn begin_keyspaces(
         &self,
-        shards: Shards,
+        all: &[Shards],
     ) -> Result<Vec<SnapshotBegun>, RequestError> {
-        let counts =
-            async |action: Action, id| self.commit_counts(shards.keyspace, action.of(id)).await;
-        if !self.router.has_transactions()
-            || counts(Action::Describe(()), 0).await?.iter().all(|it| *it == 0)
-        {
+        if all.is_empty() || !self.router.has_transactions() {
             return Ok(Vec::new());
-        } else if PlantedBug::BackupIgnoresTransactions.is_planted() {
-            return self.open_all(shards, new_set()).await;
         }
-        let ids = new_set();
-        let id = *ids.end();
-        let opening =
-            async {
-                let before = counts(Action::Pause(()), id).await?;
-                let snapshots = self.open_all(shards, ids).await?;
-                match counts(Action::Pause(()), id).await? == before {
-                    true => Ok(snapshots),
-                    false => Err(ErrorKind::TryAgain
-                        .error("a shard changed its leader or was split: try again")),
-                }
-            };
-        let result = opening.await.inspect_err(|_| self.release_set(id));
-        for group in self.groups_of(shards.keyspace) {
-            let client = Rc::clone(&self.client);
-            drop(runtime::spawn(
-                async move { client.call(group, Action::Release(()).of(id)).await },
-            ));
-        }
-        result
+
+        // The last id of the set that the latest attempt has opened.
+        let opened = Cell::new(None);
+        let release = || opened.take().into_iter().for_each(|id| self.release_set(id));
+        let open = async || {
+            release();
+            let ids = new_set();
+            opened.set(Some(*ids.end()));
+            Ok(self.open_all(all, ids).await?)
+        };
+
+        let keyspaces = Vec::from_iter(all.iter().map(|shards| shards.keyspace));
+        let caller = Caller::new(&PipelineOrder::new());
+        let result = match PlantedBug::BackupIgnoresTransactions.is_planted() {
+            true => open().await.map_err(|_| snapshot_gone("a shard has failed").into()),
+            false => self.router.while_paused(&keyspaces, &caller, open).await,
+        };
+        result.map_err(|error: Reply| {
+            release();
+            error.into_result().expect_err("a failure has an error reply")
+        })
     }
 
     /// Keeps the other snapshots of a set from being dropped as idle.
@@ -80,36 +74,38 @@ impl BackupClient {
         self.send_to_all(Task::BackupEnd { id: *set_of(id).end() });
     }
 
+    /// The last snapshot gets the last id, unless it is that of key ranges, which ends the set by itself.
     async fn open_all(
         &self,
-        shards: Shards,
-        ids: RangeInclusive<u64>,
+        all: &[Shards],
+        mut ids: RangeInclusive<u64>,
     ) -> Result<Vec<SnapshotBegun>, RequestError> {
-        if shards.are_ranges() {
-            return Ok(vec![self.begin_all_ranges(shards.keyspace, ids).await?]);
+        let hashed = all.iter().filter(|shards| !shards.are_ranges());
+        let groups = Vec::from_iter(hashed.flat_map(|shards| shards.groups()));
+        let last_id = ids.next_back().expect("a set has ids");
+        let last_group = all.last().filter(|shards| !shards.are_ranges()).and(groups.last());
+
+        let mut opening = Vec::new();
+        for group in &groups {
+            let id = if Some(group) == last_group { Some(last_id) } else { ids.next() };
+            let id = id.ok_or_else(|| {
+                ErrorKind::Rejected.error("the keyspaces have too many shards for one backup")
+            })?;
+            opening.push(self.open(*group, id));
         }
-        let opening = shards.groups().zip(0..).map(async |(group, shard)| {
-            let id = ids.end() - u64::from(shards.groups().end - 1 - group);
-            Ok(self.describe(&self.open(group, id).await?, shard, shards.count))
-        });
-        join_all(opening).await.into_iter().collect()
-    }
+        let mut opened = join_all(opening).await.into_iter();
 
-    async fn commit_counts(
-        &self,
-        keyspace: KeyspaceId,
-        task: Task,
-    ) -> Result<Vec<u64>, RequestError> {
-        let ask = async |group| {
-            decode_reply(self.client.call(group, task.clone()).await)
-                .map(|it: Summary| it.commit_count)
-        };
-        try_join_all(self.groups_of(keyspace).map(ask)).await
-    }
-
-    fn groups_of(&self, keyspace: KeyspaceId) -> impl Iterator<Item = u32> {
-        let all = self.placement.consensus_keyspaces().into_iter();
-        all.filter(move |it| it.keyspace == keyspace).flat_map(Shards::groups)
+        let mut snapshots = Vec::new();
+        for shards in all {
+            if shards.are_ranges() {
+                snapshots.push(self.begin_all_ranges(shards.keyspace, &mut ids).await?);
+                continue;
+            }
+            for (shard, snapshot) in (0..shards.count).zip(&mut opened) {
+                snapshots.push(self.describe(&snapshot?, shard as u16, shards.count));
+            }
+        }
+        Ok(snapshots)
     }
 
     /// Sends a task that concerns no particular group to every node, and ignores the replies.

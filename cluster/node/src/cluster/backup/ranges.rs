@@ -61,11 +61,11 @@ impl BackupClient {
     pub(super) async fn begin_all_ranges(
         &self,
         keyspace: KeyspaceId,
-        mut ids: Ids,
+        ids: &mut Ids,
     ) -> Result<SnapshotBegun, RequestError> {
-        let mut open = self.open_from(keyspace, &Boundary::START, &mut ids).await?;
+        let mut open = self.open_from(keyspace, &Boundary::START, ids).await?;
         while let Some((_, last)) = open.back().filter(|(_, it)| it.end != Boundary::End) {
-            let next = self.open_from(keyspace, &last.end, &mut ids).await?;
+            let next = self.open_from(keyspace, &last.end, ids).await?;
             open.extend(next);
         }
         Ok(self.add_chain(keyspace, open))
