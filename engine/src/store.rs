@@ -33,6 +33,7 @@ use self::disk_eviction::DiskEviction;
 pub use self::disk_eviction::EvictedKeys;
 use self::flush::Flushed;
 use self::hidden::HiddenKeys;
+pub use self::hidden::TRANSFER_PREFIX;
 use self::item::{Header, ValuePointer};
 pub use self::ordered_index::KeyRange;
 use self::ordered_index::OrderedIndex;

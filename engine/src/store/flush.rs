@@ -122,7 +122,7 @@ impl Store {
                 continue;
             }
             // The ordered index and the list of hidden keys cannot tell flushed keys from others.
-            let is_listed = self.is_ordered() || self.hidden_len(slot..slot + 1) != 0;
+            let is_listed = self.is_ordered() || self.internal_len(slot..slot + 1) != 0;
             if is_listed || !self.flushed.add(slot, len) {
                 self.clear_slots(slot..slot + 1);
                 continue;

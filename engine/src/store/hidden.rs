@@ -1,5 +1,5 @@
 //! Tracks hidden keys (see `ValueType`), so that the caller can leave them out of its counts, and can
-//! find the chunks of a removed root without reading any value.
+//! find the chunks of a removed root without reading any value. It does the same for transfer keys.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{ControlFlow, Range};
@@ -8,8 +8,13 @@ use super::Store;
 use super::ordered_index::{KeyRange, OrderedIndex};
 use crate::ValueType;
 
+/// The start of every transfer key: an ordinary key that holds a value while a node moves it in parts.
+pub const TRANSFER_PREFIX: &[u8] = b"\0evenkeel-transfer:";
+
 #[derive(Default)]
 pub(super) struct HiddenKeys {
+    /// With their slots. It may still list keys that were flushed.
+    transfers: BTreeSet<(u16, Box<[u8]>)>,
     keys: OrderedIndex,
     slots: BTreeMap<u16, Counts>,
     /// The slots that have more owners than roots.
@@ -28,6 +33,8 @@ impl HiddenKeys {
     pub(super) fn add(&mut self, slot: u16, key: &[u8], value_type: ValueType) {
         if value_type.is_hidden() {
             self.keys.insert(key);
+        } else if key.starts_with(TRANSFER_PREFIX) {
+            self.transfers.insert((slot, key.into()));
         }
         self.count(slot, value_type, |count| *count += 1);
     }
@@ -36,6 +43,8 @@ impl HiddenKeys {
     pub(super) fn remove(&mut self, slot: u16, key: &[u8], value_type: ValueType) {
         if value_type.is_hidden() {
             self.keys.remove(key);
+        } else if key.starts_with(TRANSFER_PREFIX) {
+            self.transfers.remove(&(slot, key.into()));
         }
         self.count(slot, value_type, |count| *count -= 1);
     }
@@ -69,6 +78,13 @@ impl Store {
     /// Returns the number of hidden keys in these slots. `len` and `len_in` include them.
     pub fn hidden_len(&self, slots: Range<u16>) -> usize {
         self.hidden.slots.range(slots).map(|(_, counts)| counts.owners + counts.chunks).sum()
+    }
+
+    /// Like `hidden_len`, and adds the transfer keys. Clients see neither kind.
+    pub fn internal_len(&self, slots: Range<u16>) -> usize {
+        let transfers = self.hidden.transfers.iter().filter(|(slot, _)| slots.contains(slot));
+        let present = transfers.filter(|(slot, key)| self.peek_unspilled(*slot, key).is_some());
+        present.count() + self.hidden_len(slots)
     }
 
     /// Returns those of the slots that have more owners than roots.

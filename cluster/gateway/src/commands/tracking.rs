@@ -21,6 +21,7 @@ use crate::protocol::Listener;
 use crate::security::rules::any_user;
 use crate::service::Service;
 use crate::session::Order;
+use crate::session::Session;
 
 /// Maximum number of a client's prefixes. Each change is compared with all.
 const PREFIX_COUNT_MAX: usize = 64;
@@ -55,10 +56,18 @@ pub(crate) fn check_keyspace(service: &Rc<impl Service>, keyspace: u8) -> Result
 /// Returns what marks the writes of a client with `NOLOOP`, if all nodes support that.
 #[inline]
 pub(super) fn origin<S: Service>(ctx: &CommandContext<'_, S>) -> Option<u64> {
-    let service = &ctx.shared.service;
-    ctx.client.tracking.get()?.origin.filter(|_| {
+    origin_of(ctx.client, ctx.session, &ctx.shared.service)
+}
+
+#[inline]
+pub(crate) fn origin_of<S: Service>(
+    client: &Client,
+    session: &Session,
+    service: &Rc<S>,
+) -> Option<u64> {
+    client.tracking.get()?.origin.filter(|_| {
         VERSION_BULK_WORK <= service.cluster_version()
-            && check_keyspace(service, ctx.session.keyspace).is_ok()
+            && check_keyspace(service, session.keyspace).is_ok()
     })
 }
 

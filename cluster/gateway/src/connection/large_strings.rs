@@ -12,7 +12,7 @@ use evenkeel_node::node::StringClient;
 
 use super::Connection;
 use crate::clients::Client;
-use crate::commands::Outcome;
+use crate::commands::{Outcome, tracking};
 use crate::service::Service;
 use crate::session::Session;
 use crate::shared::Shared;
@@ -33,6 +33,8 @@ impl<S: Service> Connection<S> {
         command: &Invocation<'_>,
     ) -> Option<Outcome> {
         let node = self.shared.service.node()?;
+        // A large `RESTORE` passes here too.
+        session.order.set_origin(tracking::origin_of(&self.client, session, &self.shared.service));
         Some(match node.start_large_set(session.keyspace, command, &session.order)? {
             Execution::Done(reply) => reply.into(),
             Execution::Pending(reply) => {

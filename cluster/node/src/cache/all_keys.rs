@@ -9,6 +9,7 @@ use evenkeel_wire::reply::Reply;
 use super::{LocalCache, Origin, not_in_memory};
 use crate::api::KEYSPACE_CACHE;
 use crate::command::AllKeys;
+use crate::command::scan::is_listed;
 use crate::state_machine::{Fetched, is_expired, key_scan, no_ordered_index_error, read_range};
 
 /// Maximum number of keys that `RANDOMKEY` draws to find one that has not expired.
@@ -22,10 +23,13 @@ impl LocalCache {
         now_ms: u64,
     ) -> Reply {
         match command {
-            AllKeys::DbSize => Reply::Integer(store.len() as i64),
+            AllKeys::DbSize => {
+                Reply::Integer((store.len() - store.internal_len(0..SLOT_COUNT)) as i64)
+            }
             AllKeys::RandomKey => {
                 let mut keys = (0..RANDOM_TRIES_MAX)
                     .filter_map(|_| store.random_key(runtime::random_u64()))
+                    .filter(|(_, key)| is_listed(key, None))
                     .filter(|(slot, key)| {
                         store
                             .peek(*slot, key)

@@ -12,6 +12,7 @@ use evenkeel_wire::peer::pubsub::{Change, Frame, Position};
 
 use super::{Broker, Loss};
 use crate::api::KEYSPACE_DEFAULT;
+use crate::command::transfer::is_transfer_key;
 use crate::context::{DEFAULT_ID, shard_of};
 use crate::diagnostics::buggify::batch_limit;
 use crate::encoding::slot_set::has_slot;
@@ -76,16 +77,23 @@ impl ChangeFeed {
     }
 
     fn report_at(&self, keyspace: u8, changes: &[Change], position: Option<Position>) {
-        if self.is_wanted() && !changes.is_empty() {
-            if self.broker.placement.route(keyspace).is_some_and(Route::has_leaders) {
-                self.broker.send_changes(keyspace, changes, position);
-            }
-            self.broker.deliver_changes(
-                keyspace,
-                changes,
-                self.broker.is_new(self.broker.context.replica(), position),
-            );
+        if !self.is_wanted() {
+            return;
         }
+        let is_visible = |change: &Change| !change.key.as_deref().is_some_and(is_transfer_key);
+        let changes = match changes.iter().all(is_visible) {
+            true => changes,
+            false => &Vec::from_iter(changes.iter().filter(|it| is_visible(it)).cloned()),
+        };
+        if changes.is_empty() {
+            return;
+        }
+
+        if self.broker.placement.route(keyspace).is_some_and(Route::has_leaders) {
+            self.broker.send_changes(keyspace, changes, position);
+        }
+        let is_new = self.broker.is_new(self.broker.context.replica(), position);
+        self.broker.deliver_changes(keyspace, changes, is_new);
     }
 
     /// Like `report`, for the leader of a consensus group.

@@ -85,6 +85,7 @@ struct Options {
     never_redirects: bool,
     accepts_estimates: bool,
     consistency: Option<Consistency>,
+    origin: Option<u64>,
 }
 
 #[derive(Debug, Default)]
@@ -354,6 +355,15 @@ impl PipelineOrder {
     /// Returns the value last given to `set_consistency`; initially `None`.
     pub fn consistency(&self) -> Option<Consistency> {
         self.state.borrow().options.consistency
+    }
+
+    /// Sets the `Statement::Origin` of the later writes that the node moves in parts.
+    pub fn set_origin(&self, origin: Option<u64>) {
+        self.change_options(|options| options.origin = origin);
+    }
+
+    pub(crate) fn origin(&self) -> Option<u64> {
+        self.state.borrow().options.origin
     }
 
     /// Makes the node forward the connection's single-key commands and scans even in redirect mode.

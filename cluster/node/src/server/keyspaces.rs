@@ -358,7 +358,7 @@ fn keyspace_status(name: &str, store: &Store) -> KeyspaceStatus {
     let lag = store.expiry_lag();
     KeyspaceStatus {
         name: name.to_owned(),
-        keys: (store.len() - store.hidden_len(0..u16::MAX)) as u64,
+        keys: (store.len() - store.internal_len(0..u16::MAX)) as u64,
         volatile_keys: store.volatile_len() as u64,
         bytes_used: store.bytes_used(),
         bytes_max: store.memory_bytes_max(),

@@ -409,7 +409,7 @@ impl Node {
             Some(Route::MultiMaster(id)) => self.multi_master.count_keys_in_slot(id, slot),
             _ => self
                 .with_stores(keyspace, |store| {
-                    store.len_in(slot) - store.hidden_len(slot..slot + 1)
+                    store.len_in(slot) - store.internal_len(slot..slot + 1)
                 })
                 .sum(),
         }

@@ -16,6 +16,7 @@ use evenkeel_wire::resp::{self, Parse};
 use prost::Message as _;
 
 use crate::api::Execution;
+use crate::command::Statement;
 use crate::command::transfer::{CHECK_ONLY, Page, WITH_VALUE, WITHOUT_VALUE, transfer_key};
 use crate::command::{Invocation, OwnedInvocation, codec, payload};
 use crate::context::Feature;
@@ -223,7 +224,7 @@ impl Transfer {
             if parts.is_empty() { WITHOUT_VALUE } else { WITH_VALUE },
         );
         drop(owned);
-        let result = self.write_parts(parts, &last).await;
+        let result = self.write_parts(parts, last).await;
         if result.is_err() {
             self.delete(&target).await;
         }
@@ -233,7 +234,7 @@ impl Transfer {
     async fn write_parts(
         &self,
         parts: Vec<payload::Part>,
-        last: &OwnedInvocation,
+        last: OwnedInvocation,
     ) -> Result<Reply, Reply> {
         for part in parts {
             let part = part.into_resp();
@@ -245,12 +246,29 @@ impl Transfer {
             self.run(&command.map_err(|error| Reply::error(error.to_string()))?).await?;
             runtime::yield_now().await; // A keyspace in memory answers without yielding.
         }
-        self.run(&last.borrowed()).await
+        self.run_last(last).await
     }
 
     /// If that fails, the key expires.
     async fn delete(&self, transfer_key: &[u8]) {
         let _result = self.run(&OwnedInvocation::of(&[b"DEL", transfer_key]).borrowed()).await;
+    }
+
+    /// Runs the command that replaces the client's key.
+    async fn run_last(&self, command: OwnedInvocation) -> Result<Reply, Reply> {
+        let Some(origin) = self.order.origin() else { return self.run(&command.borrowed()).await };
+        let statements =
+            vec![Statement::Origin(origin), Statement::Command(command), Statement::Origin(0)];
+        let reply = match self
+            .node
+            .start_transaction(self.keyspace, statements, &[], &self.order)
+            .reply()
+            .await
+        {
+            Reply::Array(mut replies) if replies.len() == 3 => replies.swap_remove(1),
+            error => error,
+        };
+        if reply.is_error() { Err(reply) } else { Ok(reply) }
     }
 
     async fn run(&self, command: &Invocation<'_>) -> Result<Reply, Reply> {

@@ -98,8 +98,9 @@ pub(crate) fn evaluate(
 pub(crate) fn count(store: &Store, slots: Range<u16>, now_ms: u64) -> usize {
     let due = store.due(Due::default(), now_ms).take(EXPIRED_COUNT_MAX);
     let due = due.filter(|due| slots.contains(&due.slot()));
-    let expired: usize = due.map(|due| store.keys_due(due).count()).sum();
-    let hidden = store.hidden_len(slots.clone());
+    let expired: usize =
+        due.map(|due| store.keys_due(due).filter(|key| is_listed(key, None)).count()).sum();
+    let hidden = store.internal_len(slots.clone());
     slots.map(|slot| store.len_in(slot)).sum::<usize>() - expired - hidden
 }
 

@@ -4,9 +4,9 @@
 use std::time::Duration;
 
 use evenkeel_core::placement::catalog::{KeyspaceId, ShardId};
+use evenkeel_engine::store::TRANSFER_PREFIX;
 use evenkeel_model::SHORT_LIFETIME_MS_MAX;
 use evenkeel_node::api::{KeyspaceInfo, Mode};
-use evenkeel_node::command::restore::TRANSFER_PREFIX;
 use evenkeel_runtime::simulated;
 use evenkeel_wire::reply::Reply;
 

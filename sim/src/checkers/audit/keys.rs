@@ -4,9 +4,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use evenkeel_engine::store::TRANSFER_PREFIX;
 use evenkeel_model::history;
 use evenkeel_node::api::Mode;
-use evenkeel_node::command::restore::TRANSFER_PREFIX;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::reply::Reply;
 

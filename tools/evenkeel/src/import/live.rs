@@ -5,7 +5,7 @@ use std::hash::{DefaultHasher, Hasher};
 use std::io::{self, Read};
 
 use bytes::Bytes;
-use evenkeel_node::command::restore::TRANSFER_PREFIX;
+use evenkeel_engine::store::TRANSFER_PREFIX;
 use evenkeel_node::command::scan;
 use evenkeel_rdb::{Event, Key, Kind, Visitor, read_dump};
 use evenkeel_runtime::clock;

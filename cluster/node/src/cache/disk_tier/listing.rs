@@ -107,7 +107,8 @@ impl LocalCache {
     }
 
     fn len_in_both_tiers(&self) -> usize {
-        self.store().len() + self.disk_tier.with(|flash| flash.len_only_on_disk()).unwrap_or(0)
+        let in_memory = self.store().len() - self.store().internal_len(0..u16::MAX);
+        in_memory + self.disk_tier.with(|flash| flash.len_only_on_disk()).unwrap_or(0)
     }
 
     async fn read_page(&self, command: &Invocation<'_>) -> Reply {

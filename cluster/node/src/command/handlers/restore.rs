@@ -25,7 +25,6 @@ use super::ADDS;
 use super::arguments::{argument, at_least, keyword, parse_score};
 use super::payload::bad_data;
 #[doc(hidden)]
-pub use super::transfer::TRANSFER_PREFIX;
 use super::transfer::{TRANSFER_TTL_MS, is_transfer_key, lost};
 use crate::command::registry::{Action, DataCommand};
 use crate::evaluation::events::{Event, Events};

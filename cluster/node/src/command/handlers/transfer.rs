@@ -5,6 +5,7 @@
 use bytes::Bytes;
 use evenkeel_core::placement::catalog::VERSION_LARGE_VALUES;
 use evenkeel_core::placement::slots;
+use evenkeel_engine::store::TRANSFER_PREFIX;
 use evenkeel_rdb::{self as rdb, DumpWriter};
 use evenkeel_wire::arguments::List;
 use evenkeel_wire::reply::Reply;
@@ -26,9 +27,6 @@ use crate::evaluation::{
 };
 use crate::types::collection::{Collection, Kind, Result};
 
-/// The start of every transfer key.
-#[doc(hidden)]
-pub const TRANSFER_PREFIX: &[u8] = b"\0evenkeel-transfer:";
 /// A transfer key expires this long after its last write.
 pub(super) const TRANSFER_TTL_MS: u64 = 120_000;
 /// The bytes of a string that go into one page.

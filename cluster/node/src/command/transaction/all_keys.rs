@@ -50,7 +50,8 @@ pub(crate) fn not_in_transaction() -> Reply {
 }
 
 fn count(stored: &dyn StoredKeys, buffer: &mut Buffer<'_>) -> Result<usize, Reply> {
-    let changed = changed_keys(stored, buffer)?;
+    let mut changed = changed_keys(stored, buffer)?;
+    changed.retain(|key, _| is_listed(key, None));
     let live_count = changed.values().filter(|is_live| **is_live).count();
     if buffer.effects.is_flushed {
         return Ok(live_count);

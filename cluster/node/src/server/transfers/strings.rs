@@ -91,7 +91,7 @@ impl Transfer {
                 self.run(&OwnedInvocation::parse(part.arguments)?.borrowed()).await?;
                 evenkeel_runtime::yield_now().await; // A keyspace in memory answers without yielding.
             }
-            self.run(&codec::set_from(&arguments[1], &target, &options).borrowed()).await
+            self.run_last(codec::set_from(&arguments[1], &target, &options)).await
         };
         let result = write.await;
         if result != Ok(Reply::OK) {
