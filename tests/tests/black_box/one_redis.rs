@@ -1,7 +1,11 @@
 //! Whatever the number of shards, clients see nothing that a standalone Redis could not show them.
 
-use crate::backup_keyspaces::ok;
-use crate::binary::TempDir;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
+
+use crate::backup_keyspaces::{exits_with, ok};
+use crate::binary::{TempDir, run};
 use crate::cluster::Cluster;
 use crate::pipelines::connect;
 use crate::resp::{Reply, Resp, check, words};
@@ -103,4 +107,161 @@ fn an_aborted_transaction_changes_neither_its_client_nor_the_server() {
 
     assert_eq!(words(exec(client, &lines)), "OK OK late 2");
     check(client, "CONFIG GET timeout", "timeout 77");
+}
+
+/// Repeats `write` with ascending numbers while `read` runs.
+fn while_writing(mut write: impl FnMut(usize) + Send, read: impl FnOnce()) {
+    let is_done = AtomicBool::new(false);
+    write(0);
+    thread::scope(|scope| {
+        scope.spawn(|| (1..).take_while(|_| !is_done.load(Ordering::Relaxed)).for_each(&mut write));
+        let result = catch_unwind(AssertUnwindSafe(read));
+        is_done.store(true, Ordering::Relaxed);
+        result.unwrap_or_else(|panic| resume_unwind(panic));
+    });
+}
+
+/// Returns the numbers in replies to `GET`. An absent key is 0.
+fn numbers(replies: Vec<Reply>) -> Vec<usize> {
+    let number = |reply| if reply == Reply::Null { 0 } else { words(reply).parse().unwrap() };
+    replies.into_iter().map(number).collect()
+}
+
+fn set_in_order(client: &mut Resp, value: usize) {
+    let replies = client.ask_all((0..8).map(|key| format!("SET step:{key} {value}")));
+    assert!(replies.into_iter().all(|reply| words(reply) == "OK"));
+}
+
+#[test]
+#[ignore = "ci"]
+fn readers_see_the_writes_of_a_pipeline_in_their_order() {
+    let temp = TempDir::new();
+    let cluster = Cluster::start_small(&temp.path, 3);
+    let keys = Vec::from_iter((0..8).rev().map(|key| format!("step:{key}")));
+
+    for keyspace in KEYSPACES {
+        let [mut writer, mut reader] = [1, 2].map(|node| connect(&cluster, node, keyspace));
+        while_writing(
+            |value| set_in_order(&mut writer, value),
+            || {
+                for _ in 0..100 {
+                    let pipelined =
+                        numbers(reader.ask_all(keys.iter().map(|key| format!("GET {key}"))));
+                    assert!(pipelined.is_sorted(), "{keyspace}: {pipelined:?}");
+
+                    let Reply::Array(values) = reader.ask(&format!("MGET {}", keys.join(" ")))
+                    else {
+                        panic!("{keyspace}: MGET has failed")
+                    };
+                    let together = numbers(values);
+                    assert!(
+                        together.is_sorted() && together[7] <= together[0] + 1,
+                        "{keyspace}: {together:?}"
+                    );
+                }
+            },
+        );
+    }
+}
+
+#[test]
+#[ignore = "ci"]
+fn commands_over_all_keys_do_not_miss_a_key_that_moves_between_shards() {
+    let temp = TempDir::new();
+    let cluster = Cluster::start_small(&temp.path, 3);
+    for keyspace in KEYSPACES {
+        let [mut worker, mut client] = [1, 2].map(|node| connect(&cluster, node, keyspace));
+        while_writing(
+            |round| {
+                let reply = worker.ask(&format!(
+                    "LMOVE stage:{} stage:{} LEFT LEFT",
+                    round % 5,
+                    (round + 1) % 5
+                ));
+                assert!(!matches!(reply, Reply::Error(_)), "{}", words(reply));
+            },
+            || {
+                for _ in 0..10 {
+                    check(&mut client, "RPUSH stage:0 job", "1");
+                    for _ in 0..3 {
+                        assert_eq!(length(client.ask("KEYS *")), 1, "{keyspace}");
+                        check(&mut client, "DBSIZE", "1");
+                    }
+                    ok(&mut client, "FLUSHDB");
+                    check(&mut client, "DBSIZE", "0");
+                }
+            },
+        );
+    }
+}
+
+#[test]
+#[ignore = "ci"]
+fn a_flush_fails_a_watch_and_outlasts_a_restart() {
+    let temp = TempDir::new();
+    let cluster = Cluster::start_small(&temp.path, 1);
+    let client = &mut connect(&cluster, 1, "default");
+    client.ask_all((0..5000).map(|key| format!("SET old:{key} value")));
+
+    ok(client, "WATCH old:1");
+    ok(client, "FLUSHDB");
+    assert_eq!(exec(client, &["SET late 1"]), Reply::Null);
+    ok(client, "SET new 1");
+    cluster.stop();
+
+    let cluster = Cluster::start_small(&temp.path, 1);
+    check(&mut connect(&cluster, 1, "default"), "KEYS *", "new");
+}
+
+#[test]
+#[ignore = "ci"]
+fn a_backup_holds_all_shards_and_keyspaces_at_one_instant() {
+    let temp = TempDir::new();
+    let cluster = Cluster::start_small(&temp.path, 1);
+    let mut writer = connect(&cluster, 1, "default");
+    ok(&mut writer, "EVENKEEL KEYSPACE CREATE index REPLICATION raft SHARDS 2");
+    let mut indexer = connect(&cluster, 1, "index");
+    writer.ask_all((0..5000).map(|key| format!("SET article:{key} {key:0500}")));
+
+    let file = temp.path.join("backup").display().to_string();
+    let snapshot = |action: &[&str]| {
+        let address = format!("127.0.0.1:{}", cluster.port_of(1));
+        exits_with(0, run(&[&["snapshot"], action, &["--address", &address]].concat()));
+    };
+    while_writing(
+        |value| {
+            (0..8).for_each(|key| ok(&mut writer, &format!("SET step:{key} {value}")));
+            ok(&mut indexer, &format!("SET step:8 {value}"));
+        },
+        || snapshot(&["create", "--to", &file]),
+    );
+    snapshot(&["restore", &file, "--replace"]);
+
+    let mut replies = vec![indexer.ask("GET step:8")];
+    replies.extend(writer.ask_all((0..8).rev().map(|key| format!("GET step:{key}"))));
+    let values = numbers(replies);
+    assert!(values.is_sorted() && values[8] <= values[0] + 1, "{values:?}");
+}
+
+#[test]
+#[ignore = "ci"]
+fn the_internal_key_of_a_large_set_is_invisible() {
+    let temp = TempDir::new();
+    let cluster = Cluster::start_small(&temp.path, 1);
+    let value = vec![b'v'; 9 << 20];
+    for keyspace in KEYSPACES {
+        let [mut writer, mut counter, mut events] =
+            [1; 3].map(|node| connect(&cluster, node, keyspace));
+        ok(&mut writer, "CONFIG SET notify-keyspace-events EA");
+        events.ask("PSUBSCRIBE __keyevent@*");
+
+        let mut write =
+            || assert_eq!(words(writer.call(&[b"SET", b"video", &value]).unwrap()), "OK");
+        write();
+        while_writing(|_| check(&mut counter, "DBSIZE", "1"), write);
+        for _ in 0..2 {
+            let event = words(events.reply().unwrap());
+            assert!(event.ends_with(":set video"), "{keyspace}: {event}");
+        }
+    }
 }

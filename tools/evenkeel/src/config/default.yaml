@@ -97,9 +97,9 @@ cluster:
   # How to handle a key whose shard is led by another node: proxy (forward the request to the
   # leader) or redirect (reply with MOVED, for Redis Cluster clients).
   mode: proxy
-  # Which pipelined reads and writes of a connection wait for each other: connection (all of them) or
-  # key (those on the same key). With key, mixed pipelines are faster, but in `SET lock 1 NX; GET data`
-  # the read may run first.
+  # Which pipelined commands of a connection take effect in the order sent: connection (all of them) or
+  # key (those on the same key). With key, pipelines over many shards are faster, but after
+  # `SET job:1 data; LPUSH jobs 1` a worker may pop the job before its data exists.
   pipeline_order: connection
   # Initial members of the cluster, identical on each of them. Empty means a single-node cluster.
   # A node that joins later uses `join`, or lists itself and one or more existing members. Use IP
