@@ -288,6 +288,7 @@ async fn run_phases(world: &Rc<World>) {
     named::start::<keyspaces::merging_types::Client>(world);
     named::start::<keyspaces::refills::Client>(world);
     named::start::<keyspaces::instants::Client>(world);
+    named::start::<keyspaces::sequences::Client>(world);
     named::start::<keyspaces::transfers::Client>(world);
     named::start::<crate::workloads::swaps::Client>(world);
     named::start::<crate::workloads::orderings::Client>(world);

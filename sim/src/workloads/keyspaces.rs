@@ -38,6 +38,7 @@ pub(crate) mod probe;
 pub(crate) mod rebalancer;
 pub(crate) mod refills;
 pub(crate) mod regions;
+pub(crate) mod sequences;
 mod session;
 pub(crate) mod splits;
 pub(crate) mod transfers;

@@ -44,6 +44,9 @@ pub struct Tolerance {
     pub purges_sorted_sets: bool,
     /// Pipelined commands keep their order only on the same key.
     pub orders_by_key: bool,
+    /// Nothing coordinates the shards. A command on several keys takes effect in each by itself, and consecutive
+    /// writes to different keys take any order, as do consecutive reads.
+    pub separates_shards: bool,
     /// Keys with the same hash tag may be in different shards.
     pub separates_tags: bool,
 }

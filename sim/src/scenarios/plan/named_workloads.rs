@@ -119,11 +119,13 @@ pub enum NamedWorkload {
     Notifications,
     /// Commands over several keys or all keys see and change the shards of a keyspace at one instant.
     Instants,
+    /// Pipelines and backups see the writes of one connection in the order of sending, whatever their keys.
+    Sequences,
 }
 
 /// Each workload in the order of the variants, with its name and the numbers of its clients in a decision
 /// log. No main client has such a number.
-const TABLE: [(NamedWorkload, &str, Range<u32>); 47] = [
+const TABLE: [(NamedWorkload, &str, Range<u32>); 48] = [
     (NamedWorkload::Commands, "commands", 1_000..1_004),
     (NamedWorkload::ManyKeys, "many-keys", 1_010..1_011),
     (NamedWorkload::PrimaryReplica, "primary-replica", 1_020..1_025),
@@ -171,6 +173,7 @@ const TABLE: [(NamedWorkload, &str, Range<u32>); 47] = [
     (NamedWorkload::Orderings, "orderings", 1_310..1_321),
     (NamedWorkload::Notifications, "notifications", 1_330..1_334),
     (NamedWorkload::Instants, "instants", 1_340..1_345),
+    (NamedWorkload::Sequences, "sequences", 1_350..1_353),
 ];
 
 impl NamedWorkload {

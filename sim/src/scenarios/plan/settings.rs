@@ -118,6 +118,12 @@ impl Knobs {
         self.buggify_points().iter().find_map(|entry| setting.value_in(entry))
     }
 
+    /// Returns whether Paxos, Raft and primary-replica keyspaces must look like one Redis, whatever their shards.
+    #[cfg(madsim)]
+    pub(crate) fn promises_one_redis(&self) -> bool {
+        !self.redirect && self.setting(Setting::ClusterVersion).is_none()
+    }
+
     /// Returns by how much the failure timeout lengthens the waits of the failure detectors.
     #[cfg(madsim)]
     pub(crate) fn detection_factor(&self) -> u32 {

@@ -111,7 +111,10 @@ impl Keyspace {
             true => !world.commands.borrow().has_unlogged_expiry,
             false => clock_error_ms(&world.plan) == 0,
         };
+        let knobs = &world.plan.knobs;
+        let separates_shards = self.mode == Replication::MultiMaster || !knobs.promises_one_redis();
         Tolerance {
+            separates_shards,
             loses_keys_since: if self.evicts(world) {
                 Some(0)
             } else {
@@ -122,7 +125,8 @@ impl Keyspace {
             loses_watches: is_cache || self.evicts(world) || self.has_ranges(world),
             // Only with small steps is a removal of these few members large enough.
             purges_sorted_sets: self.has_log() && world.plan.knobs.has_point("node/key-by-key"),
-            orders_by_key: is_cache || world.plan.knobs.has_workload(NamedWorkload::KeyOrder),
+            orders_by_key: is_cache && separates_shards
+                || knobs.has_workload(NamedWorkload::KeyOrder),
             separates_tags: self.has_ranges(world) || self.mode == Replication::MultiMaster,
         }
     }

@@ -15,7 +15,7 @@ use super::multi_master::may_lose_data;
 use super::refills::select_with_shards;
 use crate::random::Random;
 use crate::reports::text::describe;
-use crate::scenarios::plan::{NamedWorkload, Setting};
+use crate::scenarios::plan::NamedWorkload;
 use crate::simulation::World;
 use crate::workloads::named::{NamedClient, PREFIX};
 use crate::workloads::push_session::PushSession;
@@ -81,9 +81,7 @@ impl NamedClient for Client {
         let reply = session.ask(&lines, lines.lines().count()).await?;
 
         let may_lose_keys = may_lose_data(&world.plan) || !is_durable && world.fault_count() != 0;
-        let knobs = &world.plan.knobs;
-        let is_promised = !knobs.redirect && knobs.setting(Setting::ClusterVersion).is_none();
-        if is_promised && !matches!(verb, "set" | "move") {
+        if world.plan.knobs.promises_one_redis() && !matches!(verb, "set" | "move") {
             self.checked_count += u64::from(!reply.is_error());
             if let Err(claim) = check(verb, &reply, may_lose_keys) {
                 Client::fail(world, format!("{verb} replies {}: {claim}", describe(&reply)));

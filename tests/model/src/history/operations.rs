@@ -1,5 +1,5 @@
-//! Divides pipelines into atomic operations, and says which must precede which. The rules are those of
-//! "Routing and atomicity" and "Pipelines" in docs/reference/commands.md.
+//! Divides pipelines into atomic operations, and says which must precede which. By default, the rules are those
+//! of one Redis: each command is atomic, and follows the earlier ones of its connection.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,7 +7,7 @@ use super::{Exchange, History, LISTINGS, Outcome, Tolerance};
 use crate::commands::{LISTING_DELAY_MS, covers_keyspace, info_of, is_write, keys_of};
 use crate::{Command, Interval, Reply, Time, script};
 
-/// The commands that are split by shard, with the number of words for each key.
+/// The commands that `Tolerance::separates_shards` splits, with the number of words for each key.
 const SPLIT: [(&str, usize); 6] =
     [("mget", 1), ("mset", 2), ("del", 1), ("unlink", 1), ("exists", 1), ("touch", 1)];
 /// The blocking pops that take several keys. They try keys in different hash slots one after the other.
@@ -34,6 +34,8 @@ pub(super) struct Operation {
     pub(super) writes: bool,
     /// It is a script, which is atomic even if its only command is split elsewhere.
     is_in_script: bool,
+    /// It is the part of a listing for one key, and has no order among the others.
+    is_listing_part: bool,
     /// It depends on the watches of its pipeline, or changes them.
     pub(super) uses_watches: bool,
     /// The earlier operations of its pipeline that it cannot overtake.
@@ -141,18 +143,19 @@ impl Operation {
                 "watch" | "unwatch" | "exec" | "discard"
             ),
             is_in_script: script::unwrap(&last.command).is_some(),
+            is_listing_part: false,
             after: Vec::new(),
             steps,
         }
     }
 
-    /// Divides a command that is split by shard into one for each key. Their counts are not checked.
+    /// Divides a command that is not atomic into one for each key. Their counts are not checked.
     fn into_atomic_parts(self, history: &History, tolerance: Tolerance) -> Vec<Operation> {
         let ([(command, outcome)], false) = (&self.steps[..], self.is_in_script) else {
             return vec![self];
         };
         if covers_keyspace(command) {
-            return self.parts_of_listing(history, command, outcome);
+            return self.parts_of_listing(history, (command, outcome), tolerance);
         }
         let tags = BTreeSet::from_iter(self.keys.iter().map(|key| hash_tag(key, tolerance)));
         if 1 < tags.len() && BLOCKING_POPS.contains(&name_of(command)) {
@@ -161,7 +164,9 @@ impl Operation {
         let width =
             SPLIT.iter().find(|(name, _)| *name == name_of(command)).map(|(_, width)| *width);
         let is_valid = |width: &usize| (command.len() - 1).is_multiple_of(*width);
-        let Some(width) = width.filter(is_valid).filter(|_| 1 < tags.len()) else {
+        let Some(width) =
+            width.filter(is_valid).filter(|_| tolerance.separates_shards && 1 < tags.len())
+        else {
             return vec![self];
         };
         let part = |(index, words): (usize, &[Vec<u8>])| {
@@ -214,13 +219,13 @@ impl Operation {
         Some(keys[..tried_count].iter().enumerate().map(part).collect())
     }
 
-    /// Returns an `EXISTS` for each key if the command is one of `LISTINGS`. Other commands over all keys
-    /// are not checked.
+    /// Returns an `EXISTS` for each key if the command is one of `LISTINGS`. Those of `KEYS` are one operation. Other
+    /// commands over all keys are not checked.
     fn parts_of_listing(
         &self,
         history: &History,
-        command: &Command,
-        outcome: &Outcome,
+        (command, outcome): (&Command, &Outcome),
+        tolerance: Tolerance,
     ) -> Vec<Operation> {
         let text = String::from_utf8_lossy(&command.join(&b' ')).into_owned();
         let prefix = String::from_utf8_lossy(&history.prefix);
@@ -231,13 +236,20 @@ impl Operation {
         let listed = if name_of(command) == "scan" { reply[1].elements() } else { reply };
         let mut time = self.time;
         time.now.earliest_ms -= LISTING_DELAY_MS;
-        let part = |key: &Vec<u8>| {
+        let exists = |key: &Vec<u8>| {
             let count = listed.iter().filter(|it| it.as_bulk() == Some(key)).count();
-            let outcome = Outcome::Replied(Reply::Integer(count as i64));
-            let steps = vec![(vec![b"EXISTS".to_vec(), key.clone()], outcome)];
-            Operation { steps, keys: [key.clone()].into(), after: Vec::new(), time, ..*self }
+            (vec![b"EXISTS".to_vec(), key.clone()], Outcome::Replied(Reply::Integer(count as i64)))
         };
-        history.keys.iter().map(part).collect()
+        let part = |keys: BTreeSet<Vec<u8>>| {
+            let steps = keys.iter().map(exists).collect();
+            Operation { steps, keys, after: Vec::new(), time, is_listing_part: true, ..*self }
+        };
+
+        match name_of(command) == "keys" && !tolerance.separates_shards && !history.keys.is_empty()
+        {
+            true => vec![part(history.keys.iter().cloned().collect())],
+            false => history.keys.iter().map(|key| part([key.clone()].into())).collect(),
+        }
     }
 
     /// Returns whether the model cannot tell what it would write.
@@ -291,9 +303,12 @@ fn link(operations: &mut [Operation], tolerance: Tolerance) {
         let precedes = |earlier: &Operation| {
             let changes_phase =
                 earlier.writes && later.is_plain_read() || earlier.is_plain_read() && later.writes;
+            let is_ordered = changes_phase
+                || !(tolerance.separates_shards
+                    || earlier.is_listing_part && later.is_listing_part);
             !earlier.keys.is_disjoint(&later.keys)
                 || earlier.uses_watches && later.uses_watches
-                || changes_phase && !tolerance.orders_by_key && earlier.ended_ns.is_some()
+                || is_ordered && !tolerance.orders_by_key && earlier.ended_ns.is_some()
         };
         let after = earlier.iter().copied().filter(|it| precedes(&operations[*it])).collect();
         earlier.push(index);

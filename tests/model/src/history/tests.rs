@@ -79,18 +79,39 @@ fn a_write_with_an_unknown_outcome_takes_effect_at_most_once_and_a_refused_one_n
 }
 
 #[test]
-fn a_pipeline_keeps_its_order_on_a_key_and_between_reads_and_writes() {
+fn a_pipeline_keeps_its_order_whatever_its_keys() {
     assert!(!is_linearizable(&["1 0 9 SET k a -> OK", "2 0 9 GET k -> a; GET k -> nil"]));
     let both_miss = ["1 0 9 SET a 1 -> OK; GET b -> nil", "2 0 9 SET b 1 -> OK; GET a -> nil"];
     assert!(!is_linearizable(&both_miss));
     assert!(passes(Tolerance { orders_by_key: true, ..Tolerance::default() }, &both_miss));
+
+    let writes_swapped =
+        ["1 0 9 SET a x -> OK; SET b x -> OK", "2 1 2 GET b -> x", "2 3 4 GET a -> nil"];
+    let reads_swapped =
+        ["1 1 2 SET a x -> OK", "1 3 4 SET b x -> OK", "2 0 9 GET b -> x; GET a -> nil"];
+    for swapped in [writes_swapped, reads_swapped] {
+        assert!(!is_linearizable(&swapped));
+        assert!(passes(Tolerance { separates_shards: true, ..Tolerance::default() }, &swapped));
+    }
 }
 
 #[test]
-fn transactions_and_scripts_are_atomic_and_a_plain_mset_only_for_one_hash_tag() {
+fn transactions_and_scripts_are_atomic_and_so_is_an_mset_unless_shards_are_separate() {
+    assert!(!is_linearizable(&[
+        "1 0 9 MSET a x b x -> OK",
+        "2 1 2 GET a -> x",
+        "2 3 4 GET b -> nil"
+    ]));
+    assert!(!is_linearizable(&[
+        "1 1 2 SET a x -> OK",
+        "1 3 4 SET b x -> OK",
+        "2 0 9 MGET a b -> [nil x]"
+    ]));
+
+    let tolerance = Tolerance { separates_shards: true, ..Tolerance::default() };
     let is_torn = |write: &str, [a, b]: [&str; 2]| {
         let reads = [format!("2 1 2 GET {a} -> x"), format!("2 3 4 GET {b} -> nil")];
-        is_linearizable(&[&format!("1 0 9 {write}"), &reads[0], &reads[1]])
+        passes(tolerance, &[&format!("1 0 9 {write}"), &reads[0], &reads[1]])
     };
     assert!(is_torn("MSET a x b x -> OK", ["a", "b"]));
     assert!(!is_torn("MSET {t}a x {t}b x -> OK", ["{t}a", "{t}b"]));

@@ -15,7 +15,8 @@ use super::super::NamedWorkload::{
     Bank, CachedBank, Capacity, Commands, DurableLeases, Eviction, Gossip, Instants, Leases,
     ManyKeys, MergingTypes, MultiMaster, MultiMasterCommands, Notifications, Orderings,
     PaxosCommands, PaxosKeyspaces, PrimaryReplica, PrimaryReplicaCommands, PubSub, Queues, Raft,
-    Rebalancer, RedisPort, Refills, Splits, Tracking, Transfers, TypedClients, WarmRestart, Zones,
+    Rebalancer, RedisPort, Refills, Sequences, Splits, Tracking, Transfers, TypedClients,
+    WarmRestart, Zones,
 };
 use super::super::families::Family;
 use super::super::{NamedWorkload, ObjectKind, Plan, Planned, Replication};
@@ -143,6 +144,7 @@ pub(super) const FEATURES: &[Feature] = &[
             &[Workload(Refills), Sometimes(2, &Workload(Commands)), Sometimes(2, &Workload(Orderings))]),
         durable(5, "consensus/ storage/", &[Workload(Transfers), SmallSteps]),
         durable(3, "consensus/ storage/", &[Workload(Instants), Sometimes(2, &SmallSteps)]),
+        durable(3, "consensus/ storage/", &[Workload(Sequences), Sometimes(2, &SmallSteps)]),
         cached(5, "primary-replica/", &[Workload(Refills), Workload(Transfers), Sometimes(2, &SmallSteps)]),
     ]),
     feature("messages", 2, &[
