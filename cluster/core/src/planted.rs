@@ -413,8 +413,8 @@ planted_bugs! {
     ListingNotPaused => "node/listing-not-paused",
     /// `FLUSHDB` empties one shard after the other.
     FlushShardByShard => "node/flush-shard-by-shard",
-    /// A pause holds back only transactions across shards, so the snapshots of a backup are from different times.
-    PauseAdmitsWrites => "node/pause-admits-writes",
+    /// The snapshots of a backup are opened one after the other, while writes go on.
+    SnapshotsOpenedInTurn => "node/snapshots-opened-in-turn",
     /// The snapshots of a keyspace are opened while transactions commit.
     BackupIgnoresTransactions => "node/backup-ignores-transactions",
 

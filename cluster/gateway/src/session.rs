@@ -130,6 +130,7 @@ impl Session {
         self.keyspace_choice = KeyspaceChoice::Unset;
         self.protocol = Protocol::Resp2;
         self.order.set_consistency(None);
+        self.order.set_ordered(true);
         self.mute = Mute::Off;
         self.transaction = None;
         self.watches = Watches::default();

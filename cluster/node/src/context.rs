@@ -184,6 +184,11 @@ impl NodeContext {
             || PlantedBug::KeyOrderByDefault.is_planted()
     }
 
+    /// Returns whether a replica read may return an older state than the leader would.
+    pub(crate) fn allows_stale_reads(&self) -> bool {
+        !self.config().replica_staleness_max.is_zero()
+    }
+
     /// Returns whether `replica` is this node.
     pub(crate) fn is_self(&self, replica: ReplicaId) -> bool {
         self.replica == replica

@@ -5,8 +5,9 @@ use std::rc::Rc;
 
 use evenkeel_node::api::redis_port::{DATABASE_COUNT, database_name};
 use evenkeel_node::requests::unknown_keyspace;
-use evenkeel_wire::command::{Command, Hello};
+use evenkeel_wire::command::{Command, CommandError, Hello};
 use evenkeel_wire::reply::{Protocol, Reply};
+use evenkeel_wire::table::{FLAG_LOADING, Spec};
 
 use super::access::error_text;
 use super::registry::{InMulti, Row, RunTyped};
@@ -31,7 +32,9 @@ pub(super) fn rows<S: Service>() -> Vec<Row<S>> {
         ("list", monitor),
         ("kill", admin),
     ]);
+    let unordered = Spec::new("client|unordered", 3, FLAG_LOADING, "Lets pipelined commands on different keys overtake each other.");
     rows.extend([
+        Row::new(unordered.in_group("connection", "7.4.0"), any_user, |ctx| set_unordered(ctx)).in_multi(InMulti::Refused),
         typed("asking", any_user, |_, _| Reply::OK.into()),
         typed("auth", public, on!(ctx, Command::Auth { user, password } => auth(ctx, user, password))).in_multi(InMulti::Refused),
         typed("client|reply", any_user, client).in_multi(InMulti::QueuedIf(|ctx| is(ctx.arguments, 2, "on") && ctx.session.mute == Mute::Off)),
@@ -44,6 +47,15 @@ pub(super) fn rows<S: Service>() -> Vec<Row<S>> {
         typed("reset", public, |ctx, _| reset(ctx)).in_multi(InMulti::RunsAtOnce),
     ]);
     rows
+}
+
+fn set_unordered<S>(ctx: &CommandContext<'_, S>) -> Outcome {
+    let is_ordered = is(ctx.arguments, 2, "off");
+    if !is_ordered && !is(ctx.arguments, 2, "on") {
+        return Outcome::error(CommandError::Syntax.to_string());
+    }
+    ctx.session.order.set_ordered(is_ordered);
+    Reply::OK.into()
 }
 
 fn ping<S>(ctx: &CommandContext<'_, S>, message: Option<&[u8]>) -> Reply {

@@ -166,6 +166,10 @@ impl ValueFetcher {
         {
             let store = self.storage.store_of(number);
             for entry in entries {
+                if let Some(value) = &entry.value {
+                    take(&entry, value);
+                    continue;
+                }
                 match store.peek_unspilled(entry.slot, &entry.key) {
                     Some(Found { version, value: Value::Memory(value), .. })
                         if version == entry.version =>

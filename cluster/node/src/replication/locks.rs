@@ -88,7 +88,7 @@ impl Locks {
             Need::Write(slot) => {
                 !self.is_locked(applied, slot)
                     && self.holder(slot).is_none()
-                    && (self.pause.is_none() || PlantedBug::PauseAdmitsWrites.is_planted())
+                    && self.pause.is_none()
             }
             Need::Reserve { slot, displaces_us } => {
                 let is_displaced = |held: &Reservation| {

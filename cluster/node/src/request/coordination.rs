@@ -13,7 +13,7 @@ pub(crate) use self::queue::{Coordinator, Queues, Submission, coordinate};
 pub(crate) use self::read_set::ReadSet;
 use crate::api::{ItemCondition, TransactionStatus};
 use crate::command::transaction::{Destination, Effects, Environment, Transaction};
-use crate::command::{OwnedInvocation, script};
+use crate::command::{Invocation, OwnedInvocation, script};
 use crate::context::NodeContext;
 use crate::encoding::refusal::Limit;
 use crate::evaluation::hidden_keys::CombinedSource;
@@ -127,6 +127,20 @@ impl Conditional {
     pub(crate) fn keys(&self) -> BTreeSet<Bytes> {
         let named = self.transaction.keys().map(Bytes::copy_from_slice);
         named.chain(self.conditions.iter().map(|(key, _)| key.clone())).collect()
+    }
+
+    /// Returns whether it is certain not to need the old value of any key.
+    pub(crate) fn only_overwrites(&self) -> bool {
+        let is_plain_set = |command: Invocation<'_>| {
+            matches!(
+                (command.row.spec().name, command.arguments.count()),
+                ("set", 3) | ("setex" | "mset", _)
+            )
+        };
+        self.transaction
+            .statements
+            .iter()
+            .all(|statement| statement.command().is_some_and(is_plain_set))
     }
 
     /// Evaluates the transaction until it lacks nothing. Returns `None` if a condition fails.

@@ -81,7 +81,7 @@ struct Connection {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct Options {
     reads_replicas: bool,
-    is_of_connection: bool,
+    is_ordered: bool,
     never_redirects: bool,
     accepts_estimates: bool,
     consistency: Option<Consistency>,
@@ -306,15 +306,20 @@ impl PipelineOrder {
     /// Like `new`, for a client that may rely on the order of its commands on different keys.
     pub fn for_connection() -> PipelineOrder {
         let order = PipelineOrder::new();
-        order.change_options(|options| options.is_of_connection = true);
+        order.set_ordered(true);
         order
+    }
+
+    /// Sets whether the client relies on the order of its later commands on different keys (`CLIENT UNORDERED`).
+    pub fn set_ordered(&self, is_ordered: bool) {
+        self.change_options(|options| options.is_ordered = is_ordered);
     }
 
     /// Returns whether the commands take effect in the order of sending, whatever their keys. That concerns Paxos,
     /// Raft and primary-replica keyspaces.
     #[inline]
     pub(crate) fn orders_all_keys(&self, context: &NodeContext) -> bool {
-        self.state.borrow().options.is_of_connection
+        self.state.borrow().options.is_ordered
             && context.config().mode == ClusterMode::Proxy
             && !context.orders_reads_by_key()
             && !PlantedBug::ShardsOvertakeEachOther.is_planted()

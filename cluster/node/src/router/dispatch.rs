@@ -333,7 +333,8 @@ impl Router {
             self.client.close_batches();
         }
         let slots = match &job {
-            _ if caller.reads_replicas || !caller.order.orders_all_keys(&self.context) => slots,
+            _ if caller.reads_replicas && self.context.allows_stale_reads() => slots,
+            _ if !caller.order.orders_all_keys(&self.context) => slots,
             Job::One(request) => Slots::Shard(request.group),
             _ => Slots::All,
         };

@@ -169,10 +169,14 @@ impl Node {
             return None;
         }
         let route = self.placement.route(keyspace)?;
+        let may_be_stale = matches!(route, Route::Consensus(_))
+            && !is_write
+            && order.reads_replicas()
+            && self.context.allows_stale_reads();
         let (kind, slots) = match route {
             Route::Cache | Route::Local(_) => return None,
             _ if has_scripts => (Kind::Exclusive, Slots::None),
-            _ if self.keeps_order_in(route, order) && (is_write || !order.reads_replicas()) => {
+            _ if self.keeps_order_in(route, order) && !may_be_stale => {
                 return self.find_ordered_place(keyspace, route, is_write, &slots, order);
             }
             _ if is_write || self.context.orders_reads_by_key() => (Kind::Write, slots),

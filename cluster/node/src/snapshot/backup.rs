@@ -53,6 +53,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Maximum memory that a set may use for the old state of keys that change before they are read.
 const COPY_ON_WRITE_BYTES_MAX: usize = 1024 * 1024 * 1024;
 
+/// A snapshot keeps the old values too while it has saved less than this.
+const KEPT_VALUE_BYTES_MAX: usize = 8 * 1024 * 1024;
+
 /// A part takes this many changed keys before others.
 const EARLY_KEY_COUNT: usize = 4096;
 
@@ -193,6 +196,7 @@ impl Backups {
             false => Some(self.storage.engine_mut().pin()),
         };
         let view = group.open_view(self.context.slots_of(number), scaled(COPY_ON_WRITE_BYTES_MAX));
+        view.keep_values(scaled(KEPT_VALUE_BYTES_MAX));
         let taken_ms = group.time_ms();
         let backup = Rc::new(Backup {
             group: group.number(),

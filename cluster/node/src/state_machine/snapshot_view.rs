@@ -25,7 +25,7 @@ use evenkeel_core::placement::slots;
 use evenkeel_core::planted::PlantedBug;
 use evenkeel_engine::batch::{Batch, Operation};
 use evenkeel_engine::scrub::Lost;
-use evenkeel_engine::store::{Found, Rank, Store};
+use evenkeel_engine::store::{Found, Rank, Store, Value};
 use evenkeel_engine::{Location, ValueType};
 
 use crate::diagnostics::buggify::{BuggifyPoint, buggify_at};
@@ -35,7 +35,7 @@ use crate::storage::Hold;
 const ENTRY_OVERHEAD: usize = 32;
 
 /// Approximate memory use of a pre-image in addition to its key, in bytes.
-const PRE_IMAGE_OVERHEAD: usize = 160;
+const PRE_IMAGE_OVERHEAD: usize = 192;
 
 /// Number of keys of one hash slot that are read from the index at a time. A `{tag}` may have
 /// millions.
@@ -56,6 +56,8 @@ pub(crate) struct ViewEntry {
     pub(crate) size: u32,
     pub(crate) value_type: ValueType,
     pub(crate) pointer: (Location, u32),
+    /// See `SnapshotView::keep_values`.
+    pub(crate) value: Option<Bytes>,
 }
 
 /// An iterator over the keys that a shard had at one log index.
@@ -75,6 +77,8 @@ pub(crate) struct SnapshotView {
     pre_images: RefCell<BTreeMap<(u16, Rank), Vec<ViewEntry>>>,
     pre_image_bytes: Cell<usize>,
     pre_image_bytes_max: usize,
+    /// See `keep_values`.
+    value_bytes_max: Cell<usize>,
     is_invalidated: Cell<bool>,
     /// Keeps the bucket that was last reloaded for this view in memory.
     hold: RefCell<Hold>,
@@ -109,6 +113,7 @@ impl SnapshotView {
             pre_images: RefCell::default(),
             pre_image_bytes: Cell::new(0),
             pre_image_bytes_max,
+            value_bytes_max: Cell::new(0),
             is_invalidated: Cell::new(false),
             hold: RefCell::default(),
         }
@@ -144,6 +149,12 @@ impl SnapshotView {
         }
     }
 
+    /// Gives pre-images their values while they take less than this many bytes together. A read from the log is so
+    /// slow that more keys would change meanwhile than it returns.
+    pub(crate) fn keep_values(&self, bytes_max: usize) {
+        self.value_bytes_max.set(bytes_max);
+    }
+
     /// Lets `next` return about `count` pre-images before their turn, which frees their memory. The entries are then
     /// no longer in the order of their hash slots.
     pub(crate) fn advance_pre_images(&self, store: &Store, count: usize) {
@@ -160,7 +171,7 @@ impl SnapshotView {
         let mut pre_images = self.pre_images.borrow_mut();
         let changed = pre_images.extract_if(.., |_, saved| saved.iter().all(has_changed));
         for pre_image in changed.take(count).flat_map(|(_, saved)| saved) {
-            self.pre_image_bytes.update(|bytes| bytes - pre_image_size(&pre_image.key));
+            self.pre_image_bytes.update(|bytes| bytes - pre_image_size(&pre_image));
             buffered.push_back(pre_image);
         }
     }
@@ -213,8 +224,14 @@ impl SnapshotView {
             return;
         };
 
-        let pre_image = capture(slot, key, &found, store);
-        self.pre_image_bytes.update(|bytes| bytes + pre_image_size(&pre_image.key));
+        let mut pre_image = capture(slot, key, &found, store);
+        if let Value::Memory(value) = found.value
+            && self.pre_image_bytes.get() + value.len() < self.value_bytes_max.get()
+        {
+            pre_image.value = Some(Bytes::copy_from_slice(value));
+        }
+
+        self.pre_image_bytes.update(|bytes| bytes + pre_image_size(&pre_image));
         self.pre_images
             .borrow_mut()
             .entry(position)
@@ -269,7 +286,7 @@ impl SnapshotView {
             }
         }
         for pre_image in pre_images.extract_if(..end, |_, _| true).flat_map(|(_, saved)| saved) {
-            self.pre_image_bytes.set(self.pre_image_bytes.get() - pre_image_size(&pre_image.key));
+            self.pre_image_bytes.set(self.pre_image_bytes.get() - pre_image_size(&pre_image));
             buffered.push_back(pre_image);
         }
         remaining.start = end.0;
@@ -290,6 +307,7 @@ pub(super) fn capture(slot: u16, key: &[u8], found: &Found<'_>, store: &Store) -
         expires_at_ms,
         size,
         pointer: home,
+        value: None,
         value_type: store.value_type(slot, key),
     }
 }
@@ -298,8 +316,8 @@ fn contains_key(saved: &[ViewEntry], key: &[u8]) -> bool {
     saved.iter().any(|pre_image| pre_image.key == key)
 }
 
-fn pre_image_size(key: &Bytes) -> usize {
-    PRE_IMAGE_OVERHEAD + key.len()
+fn pre_image_size(ViewEntry { key, value, .. }: &ViewEntry) -> usize {
+    PRE_IMAGE_OVERHEAD + key.len() + value.as_ref().map_or(0, Bytes::len)
 }
 
 #[cfg(test)]

@@ -415,6 +415,8 @@ impl RestoreClient {
                     }
                     None => crate::connection::select(&mut client, KEYSPACE_DEFAULT).await?,
                 }
+                // If the node refuses this, the writes are only slower.
+                client.paced_pipeline(&[&[b"CLIENT", b"UNORDERED", b"ON"]]).await?;
                 client
             }
         };

@@ -11,7 +11,7 @@ use evenkeel_core::planted::PlantedBug;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::error::{ErrorKind, RequestError};
 use evenkeel_wire::reply::Reply;
-use futures_util::future::join_all;
+use futures_util::stream::{self, StreamExt};
 
 use super::{BackupClient, Token};
 use crate::api::SnapshotBegun;
@@ -49,7 +49,9 @@ impl BackupClient {
 
         let keyspaces = Vec::from_iter(all.iter().map(|shards| shards.keyspace));
         let caller = Caller::new(&PipelineOrder::new());
-        let result = match PlantedBug::BackupIgnoresTransactions.is_planted() {
+        let skips_pause = PlantedBug::BackupIgnoresTransactions.is_planted()
+            || PlantedBug::SnapshotsOpenedInTurn.is_planted();
+        let result = match skips_pause {
             true => open().await.map_err(|_| snapshot_gone("a shard has failed").into()),
             false => self.router.while_paused(&keyspaces, &caller, open).await,
         };
@@ -93,7 +95,10 @@ impl BackupClient {
             })?;
             opening.push(self.open(*group, id));
         }
-        let mut opened = join_all(opening).await.into_iter();
+        let concurrency =
+            if PlantedBug::SnapshotsOpenedInTurn.is_planted() { 1 } else { opening.len().max(1) };
+        let mut opened =
+            stream::iter(opening).buffered(concurrency).collect::<Vec<_>>().await.into_iter();
 
         let mut snapshots = Vec::new();
         for shards in all {

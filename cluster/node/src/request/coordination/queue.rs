@@ -90,7 +90,7 @@ pub(crate) async fn coordinate<C: Coordinator>(
     let id = C::id_of(keyspace);
     let keys = match caller.order.is_joined() {
         // The runs of all connections have one queue for those that write, and one for the others.
-        true => vec![(id, request.transaction.only_reads().into())],
+        true => vec![(id, request.transaction.statements.iter().any(Statement::may_write).into())],
         false => Vec::from_iter(
             request.transaction.keys().take(KEY_COUNT_MAX).map(|key| (id, digest(0, key))),
         ),

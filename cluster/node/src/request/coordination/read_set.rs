@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use evenkeel_engine::ValueType;
+use foldhash::fast::RandomState;
+use hashbrown::HashMap;
 
 use crate::api::ItemCondition;
 use crate::context::{Feature, NodeContext, Shards, TtlSettings};
@@ -18,7 +20,7 @@ const CHUNK_SIZE: u32 = 2048;
 #[derive(Default)]
 pub(crate) struct ReadSet {
     /// The group and the state of each key.
-    keys: BTreeMap<Bytes, (u32, KeyState)>,
+    keys: HashMap<Bytes, (u32, KeyState), RandomState>,
     /// Each group's latest reply, without its keys.
     shards: BTreeMap<u32, KeyStates>,
     /// The earliest time of any reply, so that only a key's own shard decides that it has expired.
@@ -79,6 +81,7 @@ impl ReadSet {
             self.time_us =
                 self.time_us.max(states.time_us).max(states.wall_ms.saturating_mul(1000));
         }
+        self.keys.reserve(keys.len());
         for (key, state) in keys.into_iter().zip(states.keys) {
             self.size += size_of::<(Bytes, KeyState)>()
                 + key.len()

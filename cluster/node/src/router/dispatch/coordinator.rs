@@ -234,7 +234,7 @@ impl Router {
         commit_count: u64,
         attempt: &mut OptimisticAttempt<'_>,
     ) -> Result<Reply, Failure> {
-        attempt.begin(EARLY_VALUE_SIZE).await?;
+        attempt.begin(if request.only_overwrites() { 0 } else { EARLY_VALUE_SIZE }).await?;
         let folded = request.with_folds(attempt, &self.context).await?;
         let request = folded.as_ref().unwrap_or(request);
         let evaluated = request

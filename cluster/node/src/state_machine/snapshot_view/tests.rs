@@ -82,6 +82,23 @@ fn later_writes_are_not_visible() {
     assert_eq!(view.pre_image_bytes.get(), 0, "all pre-images were consumed");
 }
 
+#[test]
+fn pre_images_leave_early_with_their_values_unless_their_write_had_no_effect() {
+    let mut store = store();
+    (1..=3).for_each(|version| put(&mut store, ["a", "b", "c"][version as usize - 1], version));
+    let view = SnapshotView::new(LogIndex(3), all(), usize::MAX);
+    view.keep_values(PRE_IMAGE_OVERHEAD);
+    write(&view, &mut store, 4, &[("a", true), ("b", false)]);
+    view.save_pre_image(slots::slot(b"c"), b"c", &store);
+
+    view.advance_pre_images(&store, usize::MAX);
+    let values =
+        BTreeMap::from_iter(view.buffered.borrow().iter().map(|it| (it.version, it.value.clone())));
+    assert_eq!(values, [(1, Some("value".into())), (2, None)].into());
+    assert_eq!(view.pre_image_bytes(), PRE_IMAGE_OVERHEAD + 1);
+    assert_eq!(drain(&view, &store), expected(&[("a", 1), ("b", 2), ("c", 3)]));
+}
+
 /// Between any two reads of the view, one entry writes to many hash slots. The result must equal
 /// the initial state.
 #[test]
