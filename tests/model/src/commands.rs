@@ -2,7 +2,6 @@
 //!
 //! **Invariant.** Every data command in the command table has a model; a test checks this.
 
-pub(crate) use self::keyspace::LISTING_DELAY_MS;
 use evenkeel_wire::table::{
     self, CommandInfo, FLAG_READONLY, FLAG_WRITE, Group, KeyPositions, Name,
 };

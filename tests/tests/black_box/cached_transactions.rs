@@ -66,15 +66,14 @@ fn a_full_budget_refuses_the_whole_transaction() {
 
 #[test]
 #[ignore = "ci"]
-fn a_plain_transaction_past_the_limits_of_a_coordinator_runs_in_each_shard() {
+fn a_transaction_past_the_limits_of_a_coordinator_changes_nothing() {
     let node = Standalone::start(&[]);
     let client = &mut node.connect();
     check(client, "SELECT shared", "OK");
     let reads = "; BITCOUNT a; BITCOUNT b".repeat(2_200);
     let commands = format!("MSET a {0} b {0}{reads}", "x".repeat(999_999));
-    check(client, "WATCH a", "OK");
     exec(client, &commands, "split it");
-    exec(client, &commands, "Array([Simple(\"OK\"), Integer(3999996)");
+    check(client, "EXISTS a b", "Integer(0)");
 }
 
 #[test]

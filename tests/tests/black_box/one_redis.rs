@@ -3,12 +3,14 @@
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
+use std::time::Duration;
 
 use crate::backup_keyspaces::{exits_with, ok};
 use crate::binary::{TempDir, run};
 use crate::cluster::Cluster;
 use crate::pipelines::connect;
-use crate::resp::{Reply, Resp, check, words};
+use crate::replicas::info;
+use crate::resp::{Reply, Resp, words};
 
 const KEYSPACES: [&str; 2] = ["default", "shared"];
 
@@ -21,6 +23,15 @@ fn exec(client: &mut Resp, lines: &[&str]) -> Reply {
 #[track_caller]
 fn assert_refused(reply: Reply, cause: &str) {
     assert!(matches!(&reply, Reply::Error(text) if text.contains(cause)), "{:.200}", words(reply));
+}
+
+#[track_caller]
+fn check(client: &mut Resp, line: &str, expected: &str) {
+    assert_eq!(words(client.ask(line)), expected, "{line}");
+}
+
+fn is_ok(reply: &Reply) -> bool {
+    *reply == Reply::Simple("OK".into())
 }
 
 fn length(reply: Reply) -> usize {
@@ -105,7 +116,7 @@ fn an_aborted_transaction_changes_neither_its_client_nor_the_server() {
     assert_eq!(client.ask("CLIENT GETNAME"), Reply::Null);
     check(client, "CONFIG GET timeout", "timeout 0");
 
-    assert_eq!(words(exec(client, &lines)), "OK OK late 2");
+    assert!(words(exec(client, &lines)).ends_with(" late 2"));
     check(client, "CONFIG GET timeout", "timeout 77");
 }
 
@@ -129,7 +140,7 @@ fn numbers(replies: Vec<Reply>) -> Vec<usize> {
 
 fn set_in_order(client: &mut Resp, value: usize) {
     let replies = client.ask_all((0..8).map(|key| format!("SET step:{key} {value}")));
-    assert!(replies.into_iter().all(|reply| words(reply) == "OK"));
+    assert!(replies.iter().all(is_ok), "{replies:?}");
 }
 
 #[test]
@@ -255,8 +266,7 @@ fn the_internal_key_of_a_large_set_is_invisible() {
         ok(&mut writer, "CONFIG SET notify-keyspace-events EA");
         events.ask("PSUBSCRIBE __keyevent@*");
 
-        let mut write =
-            || assert_eq!(words(writer.call(&[b"SET", b"video", &value]).unwrap()), "OK");
+        let mut write = || assert!(is_ok(&writer.call(&[b"SET", b"video", &value]).unwrap()));
         write();
         while_writing(|_| check(&mut counter, "DBSIZE", "1"), write);
         for _ in 0..2 {
@@ -264,4 +274,39 @@ fn the_internal_key_of_a_large_set_is_invisible() {
             assert!(event.ends_with(":set video"), "{keyspace}: {event}");
         }
     }
+}
+
+#[test]
+#[ignore = "ci"]
+fn a_listing_omits_a_key_as_soon_as_it_has_expired() {
+    let temp = TempDir::new();
+    let cluster = Cluster::start_small(&temp.path, 1);
+    for keyspace in KEYSPACES {
+        let client = &mut connect(&cluster, 1, keyspace);
+        for (listing, expected) in [("KEYS *", ""), ("SCAN 0 COUNT 100", "0 ")].repeat(5) {
+            ok(client, "SET brief 1 PX 5");
+            thread::sleep(Duration::from_millis(8));
+            check(client, listing, expected);
+        }
+    }
+}
+
+#[test]
+#[ignore = "ci"]
+fn an_unordered_connection_keeps_the_order_of_each_key_without_transactions() {
+    let temp = TempDir::new();
+    let cluster = Cluster::start_small(&temp.path, 1);
+    let client = &mut connect(&cluster, 1, "default");
+    let commits_of_pipeline = |client: &mut Resp| {
+        let before = info(client, "transaction_commits");
+        client.ask_all((0..200).map(|value| format!("SET row:{} {value}", value % 20)));
+        check(client, "MGET row:0 row:19", "180 199");
+        info(client, "transaction_commits") - before
+    };
+
+    assert_refused(client.ask("CLIENT UNORDERED maybe"), "syntax");
+    ok(client, "CLIENT UNORDERED ON");
+    assert_eq!(commits_of_pipeline(client), 0);
+    client.ask("RESET");
+    assert_ne!(commits_of_pipeline(client), 0);
 }

@@ -37,7 +37,7 @@ pub(crate) use self::snapshot_view::{SnapshotView, ViewEntry};
 pub(crate) use self::time_mapping::TimeMapping;
 pub(crate) use self::transactions::Transactions;
 pub(crate) use self::version_ages::{SAMPLE_INTERVAL_US, VersionAges};
-pub(crate) use self::view::{EXPIRY_SLACK_MS, Fetched, GroupView, Missing, is_expired, touch_keys};
+pub(crate) use self::view::{Fetched, GroupView, Missing, is_expired, touch_keys};
 
 mod clock;
 mod copy_cursor;

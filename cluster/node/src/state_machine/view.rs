@@ -22,10 +22,6 @@ use crate::state_machine::overlay::Overlay;
 use crate::storage::Hold;
 use crate::types::collection::Kind;
 
-/// A command over all keys may return a key that expired up to this long ago and is about to be
-/// deleted.
-pub(crate) const EXPIRY_SLACK_MS: u64 = 50;
-
 /// Data that must be read from the log before a request can be evaluated.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Missing {
@@ -142,13 +138,10 @@ impl<'a> GroupView<'a> {
 
     /// Returns the time by which a command over all keys in `slots` omits expired keys.
     ///
-    /// This is the logged time. With the current time, a shard whose keys expire continuously would
-    /// always have an unlogged expiry, and the reply could never be sent. An expiry counts as
-    /// unlogged here only if it is more than `EXPIRY_SLACK_MS` old.
+    /// This is the logged time, so the reply must wait for an entry if a key has expired since then.
     pub(crate) fn scan_time_ms(&self, slots: &Range<u16>) -> u64 {
-        let cutoff_ms = self.now_ms.saturating_sub(EXPIRY_SLACK_MS);
-        let has_old_expiry = self.store.has_expiries_between(slots, self.logged_ms, cutoff_ms);
-        self.unlogged_expiry.set(self.unlogged_expiry.get() || has_old_expiry);
+        let has_expiry = self.store.has_expiries_between(slots, self.logged_ms, self.now_ms);
+        self.unlogged_expiry.update(|it| it || has_expiry);
         self.logged_ms
     }
 

@@ -13,7 +13,6 @@ use evenkeel_node::config::{ClusterConfig, NodeConfig};
 use evenkeel_node::node::Node;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::command::{OwnedCommand, parse};
-use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 
 use crate::common::{cluster, config, run, run_in, serving};
@@ -34,7 +33,7 @@ fn a_single_node_serves_commands() {
 }
 
 #[test]
-fn a_write_that_only_one_shard_rejects_has_an_unknown_outcome() {
+fn an_mset_that_exceeds_one_entry_is_applied_in_all_shards() {
     runtime::block_on(async {
         let node = start(&cluster(1, 2), 0, MemoryDisk::new()).await;
         serving(&[&node]).await;
@@ -42,11 +41,9 @@ fn a_write_that_only_one_shard_rejects_has_an_unknown_outcome() {
         let keys = ["{a}1", "{a}2", "{a}3", "{a}4", "{a}5"];
         let mut mset = vec!["MSET"];
         mset.extend(keys.iter().flat_map(|key| [*key, &value]));
-        let in_both = [&mset[..], &["{b}1", &value, "{b}2", &value]].concat();
-        assert_eq!(run(&node, &in_both).await.error_kind(), Some(ErrorKind::Rejected));
         mset.extend(["b", "in the other shard"]);
-        assert_eq!(run(&node, &mset).await.error_kind(), Some(ErrorKind::Incomplete));
-        assert_eq!(run(&node, &["DBSIZE"]).await, Reply::Integer(1));
+        assert_eq!(run(&node, &mset).await, Reply::OK);
+        assert_eq!(run(&node, &["DBSIZE"]).await, Reply::Integer(6));
     });
 }
 

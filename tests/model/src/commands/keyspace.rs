@@ -26,10 +26,6 @@ const FLUSH_OPTIONS: &[&str] = &["ASYNC", "SYNC"];
 const KEYRANGE_OPTIONS: &[&str] = &["REV", "COUNT count", "WITHVALUES"];
 const SCAN_OPTIONS: &[&str] = &["MATCH pattern", "COUNT count", "TYPE type"];
 
-/// A Paxos keyspace may list a key for this long after its expiry time, unless a command has already
-/// found it absent.
-pub(crate) const LISTING_DELAY_MS: i64 = 50;
-
 const KEYRANGE_COUNT_DEFAULT: i64 = 1_000;
 const KEYRANGE_COUNT_MAX: i64 = 10_000;
 
@@ -46,7 +42,6 @@ fn present(
             present.insert(key.to_vec(), None);
         }
     }
-    it.time.now.earliest_ms -= LISTING_DELAY_MS;
     for key in it.state.keys.keys().cloned().collect::<Vec<_>>() {
         present.extend(it.get(&key).map(|entry| (key.to_vec(), Some(entry.value))));
     }

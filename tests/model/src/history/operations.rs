@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Exchange, History, LISTINGS, Outcome, Tolerance};
-use crate::commands::{LISTING_DELAY_MS, covers_keyspace, info_of, is_write, keys_of};
+use crate::commands::{covers_keyspace, info_of, is_write, keys_of};
 use crate::{Command, Interval, Reply, Time, script};
 
 /// The commands that `Tolerance::separates_shards` splits, with the number of words for each key.
@@ -234,15 +234,13 @@ impl Operation {
             return Vec::new();
         };
         let listed = if name_of(command) == "scan" { reply[1].elements() } else { reply };
-        let mut time = self.time;
-        time.now.earliest_ms -= LISTING_DELAY_MS;
         let exists = |key: &Vec<u8>| {
             let count = listed.iter().filter(|it| it.as_bulk() == Some(key)).count();
             (vec![b"EXISTS".to_vec(), key.clone()], Outcome::Replied(Reply::Integer(count as i64)))
         };
         let part = |keys: BTreeSet<Vec<u8>>| {
             let steps = keys.iter().map(exists).collect();
-            Operation { steps, keys, after: Vec::new(), time, is_listing_part: true, ..*self }
+            Operation { steps, keys, after: Vec::new(), is_listing_part: true, ..*self }
         };
 
         match name_of(command) == "keys" && !tolerance.separates_shards && !history.keys.is_empty()

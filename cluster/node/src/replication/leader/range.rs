@@ -17,7 +17,7 @@ use crate::command::AllKeys;
 use crate::context::{keyspace_of, now};
 use crate::replication::group::Group;
 use crate::replication::leader::{Attempt, AttemptState, Leader};
-use crate::state_machine::{EXPIRY_SLACK_MS, no_ordered_index_error, read_range};
+use crate::state_machine::{no_ordered_index_error, read_range};
 use crate::task::Task;
 
 /// Maximum number of keys examined for one reply. Most may belong to shards that other nodes lead.
@@ -90,12 +90,11 @@ impl Leader {
     /// over all keys, that is the time of the last applied entry.
     ///
     /// Returns `None` if a time-advance entry is needed first, because a key expired after that
-    /// time and more than `EXPIRY_SLACK_MS` ago. If the log is full, returns the leader's time
-    /// instead.
+    /// time. If the log is full, returns the leader's time instead.
     fn time_for_range(&self, group: &Group, since_ms: u64) -> Option<u64> {
         let slots = self.context.slots_of(group.number);
         let applied_ms = group.machine.time_ms;
-        let cutoff_ms = group.time_of_read(since_ms).saturating_sub(EXPIRY_SLACK_MS);
+        let cutoff_ms = group.time_of_read(since_ms);
         match self
             .storage
             .store_of(group.number)

@@ -82,7 +82,7 @@ fn the_reply_limit_applies_to_merged_replies() {
         assert_eq!(mget(&bytes).await, None, "a single shard is read atomically");
         assert_eq!(common::run(&node, &words).await, reply_too_large());
 
-        let reads = transaction(&["GET key-1"; 16]);
+        let reads = transaction(&["GET key-1"; 17]);
         assert_eq!(exec(&node, &reads, &PipelineOrder::new()).await, reply_too_large());
         assert!(matches!(exec(&node, &reads[..15], &PipelineOrder::new()).await, Reply::Array(_)));
     });
@@ -144,7 +144,7 @@ fn a_transaction_in_cache_is_refused_before_it_changes_anything() {
             Node::start(common::config(&common::cluster(1, 1), 0), Box::new(MemoryDisk::new()));
         let node = node.await.unwrap();
         let large = format!("SET k {}", "v".repeat(1_000_000));
-        let commands: Vec<&str> = ["INCR count", &large].into_iter().chain(["GET k"; 16]).collect();
+        let commands: Vec<&str> = ["INCR count", &large].into_iter().chain(["GET k"; 17]).collect();
         let exec = |commands: &[&str]| match node.transaction(
             KEYSPACE_CACHE,
             transaction(commands),

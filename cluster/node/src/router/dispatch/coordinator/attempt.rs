@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use evenkeel_core::placement::slots;
@@ -44,6 +45,9 @@ mod large_part;
 
 /// The time of this many copies does not count against later attempts.
 const EXCUSED_COPY_COUNT_MAX: u32 = 3;
+
+/// The reply to a transaction waits at most this long for the shards that report its changes.
+const REPORT_WAIT_MAX: Duration = Duration::from_millis(500);
 
 pub(super) struct OptimisticAttempt<'a> {
     router: &'a Router,
@@ -204,6 +208,7 @@ impl<'a> OptimisticAttempt<'a> {
     ) -> Result<(), Failure> {
         let read_index = own.read_index;
         let others = Vec::from_iter(parts.keys().copied());
+        let has_changes = parts.values().any(|part| !part.changes.is_empty());
         let prepare = |(group, part)| self.prepare(group, Part { primary, read_index, ..part });
         let failure =
             join_all(parts.into_iter().map(prepare)).await.into_iter().find_map(Result::err);
@@ -227,7 +232,14 @@ impl<'a> OptimisticAttempt<'a> {
         }
 
         stall_at(Probe::OutcomeKnown).await;
-        others.iter().for_each(|group| self.send(*group, Action::Finish(result.is_ok())));
+        let finishes = Vec::from_iter(
+            others.iter().map(|group| self.send(*group, Action::Finish(result.is_ok()))),
+        );
+        if has_changes && result.is_ok() {
+            // A shard reports its changes when it finishes, and a client's own must not follow its reply.
+            let _elapsed = runtime::timeout(REPORT_WAIT_MAX, join_all(finishes)).await;
+        }
+
         // A record ends the reservation in its group.
         result.inspect(|()| self.reserved.retain(|it| *it != primary && !others.contains(it)))
     }
@@ -235,7 +247,7 @@ impl<'a> OptimisticAttempt<'a> {
     pub(super) fn release(&mut self) {
         self.value_bytes.remove(self.value_bytes.own());
         for group in std::mem::take(&mut self.reserved) {
-            self.send(group, Action::Release(()));
+            drop(self.send(group, Action::Release(())));
         }
     }
 
@@ -354,16 +366,16 @@ impl<'a> OptimisticAttempt<'a> {
     }
 
     /// Sends a step whose loss only delays other requests.
-    fn send(&self, group: u32, action: Action) {
+    fn send(&self, group: u32, action: Action) -> runtime::Task<()> {
         let client = Rc::clone(&self.router.client);
         let id = self.id;
         let start = move || request(&client, group, action.clone().of(id)).start_pending();
         let mut reply = start();
-        drop(runtime::spawn(async move {
+        runtime::spawn(async move {
             while let Reply::Integer(_extension_count) = reply.await {
                 reply = start();
             }
-        }));
+        })
     }
 }
 
