@@ -310,3 +310,33 @@ fn an_unordered_connection_keeps_the_order_of_each_key_without_transactions() {
     client.ask("RESET");
     assert_ne!(commits_of_pipeline(client), 0);
 }
+
+#[test]
+#[ignore = "ci"]
+fn a_transaction_or_script_that_lists_keys_sees_no_other_write() {
+    let temp = TempDir::new();
+    let cluster = Cluster::start_small(&temp.path, 3);
+    ok(
+        &mut connect(&cluster, 1, "default"),
+        "EVENKEEL KEYSPACE CREATE single REPLICATION raft SHARDS 1",
+    );
+    let script = "EVAL return{#redis.call('KEYS','row:*'),redis.call('INCRBY',KEYS[1],0)} 1 rows";
+
+    for keyspace in ["default", "shared", "single"] {
+        let [mut writer, mut client] = [1, 2].map(|node| connect(&cluster, node, keyspace));
+        while_writing(
+            |row| ok(&mut writer, &format!("MSET row:{row} 1 rows {}", row + 1)),
+            || {
+                for _ in 0..20 {
+                    let replies =
+                        [exec(&mut client, &["INCRBY rows 0", "DBSIZE"]), client.ask(script)];
+                    let [counted, listed] = replies.map(|reply| match reply {
+                        Reply::Array(pair) => numbers(pair),
+                        error => panic!("{keyspace}: {error:?}"),
+                    });
+                    assert_eq!([counted[0] + 1, listed[0]], [counted[1], listed[1]], "{keyspace}");
+                }
+            },
+        );
+    }
+}

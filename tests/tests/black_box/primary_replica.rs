@@ -294,7 +294,7 @@ fn a_transaction_spans_slots_and_in_a_cache_also_shards(cluster: &Cluster) {
         assert_eq!(replies[2], Reply::Array(vec![bulk("2"), bulk("1")]));
     }
     let mut large = vec!["MULTI", "SETRANGE a 999999 x", "SETRANGE b 999999 x"];
-    large.extend(["MGET a b"; 8]);
+    large.extend(["MGET a b"; 9]);
     let reply = exec("shared", &large);
     assert!(matches!(&reply, Reply::Error(it) if it.contains("fewer keys")), "{reply:?}");
     assert_eq!(select(cluster, 1, "shared").ask("GET b"), bulk("2"));

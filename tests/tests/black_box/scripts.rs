@@ -136,7 +136,8 @@ fn a_sort_beyond_the_limits_changes_nothing() {
     check(client, &format!("SORT l{}", " GET #".repeat(5000)), "at most 4096 arguments");
     crate::transactions::exec(
         client,
-        "SORT l GET w* STORE out; LLEN out",
-        "are allowed\"), Integer(1)",
+        "DEL out; SORT l GET w* STORE out",
+        "Error(\"ERR an element is",
     );
+    check(client, "LLEN out", "Integer(1)");
 }

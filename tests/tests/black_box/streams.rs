@@ -73,7 +73,7 @@ fn an_entry_goes_to_all_blocked_readers_and_to_one_consumer_of_each_group() {
 
 #[test]
 #[ignore = "ci"]
-fn the_largest_entries_are_delivered_and_claimed_one_at_a_time() {
+fn the_largest_entries_are_delivered_and_claimed() {
     let node = Standalone::start(&[]);
     let client = &mut node.connect();
     let largest = incompressible(1, 1 << 20);
@@ -83,22 +83,16 @@ fn the_largest_entries_are_delivered_and_claimed_one_at_a_time() {
     }
     let refusal = client.call(&[b"XADD", b"a", b"*", &largest, &largest]).unwrap();
     assert!(words(refusal).contains("are allowed"));
-    let mut replies =
-        [(); 4].map(|()| words(client.ask("XREADGROUP GROUP g c STREAMS a {a}2 > >")));
-    replies.sort();
-    assert_eq!(
-        replies,
-        ["a 1-0", "a 1-1", "{a}2 1-0", "{a}2 1-1"].map(|id| format!("{id} f large"))
-    );
-    let is_second =
-        |_| words(client.ask("XREADGROUP GROUP g c STREAMS a {a}2 0 0")) == "{a}2 1-0 f large";
-    assert!((0..40).any(is_second), "the second stream starves");
+    let both = "1-0 f large 1-1 f large";
+    for ids in ["> >", "0 0"] {
+        let reply = client.ask(&format!("XREADGROUP GROUP g c STREAMS a {{a}}2 {ids}"));
+        assert_eq!(words(reply), format!("a {both} {{a}}2 {both}"));
+    }
     let repeated = format!("XREADGROUP GROUP g c STREAMS{}{}", " a".repeat(500), " 0".repeat(500));
-    assert_eq!(words(client.ask(&repeated)), "a 1-0 f large");
-    assert_eq!(words(client.ask("XREADGROUP GROUP g c STREAMS a 0")), "a 1-0 f large");
+    check(client, &repeated, "with COUNT");
     assert_eq!(words(client.ask("XAUTOCLAIM a g d 0 -")), "1-1 1-0 f large ");
-    check(client, "XCLAIM a g e 0 1-0 1-1", "split it");
     assert_eq!(words(client.ask("XPENDING a g")), "Integer(2) 1-0 1-1 c 1 d 1");
+    assert_eq!(words(client.ask("XCLAIM a g e 0 1-0 1-1")), both);
 }
 
 #[test]

@@ -28,6 +28,8 @@ pub(crate) struct Exec {
     parts: Vec<Part>,
     /// The number of parts before the first one that may write, or 0 if none does.
     before_writes: usize,
+    /// One of its reads over all keys must see the same state as the other parts.
+    has_exact_read: bool,
 }
 
 /// The source of one command's reply.
@@ -73,7 +75,9 @@ impl Exec {
         owned: OwnedInvocation,
     ) {
         let command = owned.borrowed();
-        if command.over_all_keys().is_some() {
+        if let Some(read) = command.over_all_keys() {
+            self.has_exact_read |=
+                matches!(read, AllKeys::DbSize | AllKeys::Keys { .. } | AllKeys::RandomKey);
             return self.parts.push(Part::Read(data::read_later(ctx, owned)));
         } else if command.has_key_patterns() {
             return self.add_script(scripts::wrap(ctx, &owned));
@@ -170,7 +174,14 @@ impl Exec {
         reply_size: usize,
     ) -> Outcome {
         let (ticket, is_tracked) = self.add_internal_statements(ctx);
-        let Exec { statements, parts, before_writes } = self;
+        let Exec { statements, parts, before_writes, has_exact_read } = self;
+        let read_count = || parts.iter().filter(|part| matches!(part, Part::Read(_))).count();
+        let has_all_keys = || {
+            statements.iter().flat_map(Statement::command).any(|it| it.over_all_keys().is_some())
+        };
+        let needs_pause = has_exact_read
+            && 1 < read_count() + statements.len() + watched.len()
+            && !has_all_keys();
 
         let max = ctx.shared.limits().transaction_size_max;
         if statements.iter().any(Statement::is_script) && ctx.shared.service.node().is_none() {
@@ -186,12 +197,13 @@ impl Exec {
             ));
         }
 
-        let continues = parts.iter().any(|part| {
-            !matches!(
-                part,
-                Part::Data(_) | Part::Keys | Part::Local(_) | Part::Read(_) | Part::Internal
-            )
-        });
+        let continues = needs_pause
+            || parts.iter().any(|part| {
+                !matches!(
+                    part,
+                    Part::Data(_) | Part::Keys | Part::Local(_) | Part::Read(_) | Part::Internal
+                )
+            });
         let turn = statements.iter().any(Statement::is_script).then(|| Turn::next_of(ctx.session));
         let running = Running {
             shared: Rc::clone(ctx.shared),
@@ -201,9 +213,10 @@ impl Exec {
             ticket,
             turn,
             is_tracked,
+            needs_pause,
         };
 
-        let exec = Exec { statements, parts, before_writes };
+        let exec = Exec { statements, parts, before_writes, has_exact_read };
         let mut reply: PendingReply = Box::pin(running.run(exec, watched));
         // This starts the transaction before any later command of the pipeline.
         if let Some(reply) = (&mut reply).now_or_never() {
@@ -227,6 +240,7 @@ struct Running<S> {
     ticket: Option<Ticket>,
     turn: Option<Turn>,
     is_tracked: bool,
+    needs_pause: bool,
 }
 
 /// Makes the scripts of a pipeline publish in their order. The next one may publish once this is dropped.
@@ -250,8 +264,16 @@ impl Turn {
 
 impl<S: Service> Running<S> {
     async fn run(self, exec: Exec, watched: Vec<Watched>) -> Reply {
-        let Running { shared, client, keyspace, order, ticket, mut turn, is_tracked } = self;
-        let Exec { statements, mut parts, before_writes } = exec;
+        let Running { shared, client, keyspace, order, ticket, mut turn, is_tracked, needs_pause } =
+            self;
+        let Exec { statements, mut parts, before_writes, .. } = exec;
+        let pause = match needs_pause.then(|| shared.service.node()).flatten() {
+            Some(node) => match Box::pin(node.pause_writes(keyspace, &order)).await {
+                Ok(pause) => pause,
+                Err(error) => return error,
+            },
+            None => None,
+        };
         if is_tracked {
             shared.push.tracking.borrow_mut().begin_script(client.id, keyspace);
         }
@@ -276,6 +298,11 @@ impl<S: Service> Running<S> {
             shared.track_script_reads(&client, keyspace, reads);
         }
 
+        if time_us.is_ok() {
+            run_reads(parts.iter_mut(), size).await;
+        }
+        drop(pause);
+
         match time_us {
             Ok(time_us) => publish(&shared, &mut parts, ticket, &mut turn, time_us).await,
             Err(_) => drop(ticket),
@@ -286,7 +313,6 @@ impl<S: Service> Running<S> {
         if let Err(failure) = time_us {
             return failure;
         }
-        run_reads(parts.iter_mut(), size).await;
         assemble(&shared, &client, parts).await
     }
 }

@@ -217,7 +217,8 @@ fn execute(owned: &OwnedInvocation, buffer: &mut Buffer<'_>) -> Result<Reply, Re
 }
 
 impl Statement {
-    pub(crate) fn command(&self) -> Option<Invocation<'_>> {
+    /// Returns `None` unless it is a data command.
+    pub fn command(&self) -> Option<Invocation<'_>> {
         if let Statement::Command(command) = self { Some(command.borrowed()) } else { None }
     }
 

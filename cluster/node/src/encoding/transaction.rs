@@ -125,6 +125,19 @@ pub(crate) fn grace_ms(total_bytes: u64) -> u64 {
     total_bytes / 4096
 }
 
+/// The id of a *guest*, a transaction that runs within a pause, differs only in these bits from that of the pause.
+const GUEST_BITS: TransactionId = 0xff_ffff;
+
+/// Returns the id for an attempt, which runs within the pause with this id if there is one.
+pub(crate) fn new_id(pause: Option<TransactionId>) -> TransactionId {
+    let random = evenkeel_runtime::random_u64();
+    pause.map_or(random, |pause| pause ^ (random & GUEST_BITS | 1))
+}
+
+pub(crate) fn is_guest(id: TransactionId, pause: TransactionId) -> bool {
+    id != pause && (id ^ pause) & !GUEST_BITS == 0
+}
+
 impl Flush {
     pub(crate) fn of(slots: Range<u16>) -> Flush {
         Flush { start_slot: slots.start.into(), end_slot: slots.end.into() }

@@ -60,7 +60,7 @@ impl Dispatcher {
         }
 
         let has_begun = Cell::new(false);
-        let work = async || {
+        let work = async |_| {
             has_begun.set(true);
             self.flush_shards(keyspace, caller).await
         };
@@ -95,11 +95,14 @@ impl ShardReader for Reader<'_> {
         let Reader { this, keyspace, caller } = self;
         let may_lock =
             !this.calls.redirects() && this.host.context.supports(Feature::WholeKeyspace);
-        if !may_lock || caller.order.accepts_estimates() {
+        if !may_lock || !caller.order.needs_pause() {
             return read().await;
         }
         let id = keyspace.shard(0).keyspace;
-        this.coordinator.with_all_keys_locked(id, caller, read).await.unwrap_or_else(|error| error)
+        this.coordinator
+            .with_all_keys_locked(id, caller, async |_| read().await)
+            .await
+            .unwrap_or_else(|error| error)
     }
 
     fn shard_count(&self) -> u16 {

@@ -11,7 +11,7 @@ use super::receipts::Origin;
 use super::uncommitted::Recipient;
 use super::work::Work;
 use crate::diagnostics::observe::digest;
-use crate::encoding::transaction::TransactionId;
+use crate::encoding::transaction::{TransactionId, is_guest};
 
 /// The hash of a key. A collision only makes a request wait.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -63,6 +63,11 @@ impl Locks {
 
     pub(super) fn are_all_locked(&self) -> bool {
         self.holder_of_all.is_some()
+    }
+
+    /// Returns whether a transaction runs for the holder of all keys.
+    pub(super) fn is_guest(&self, id: TransactionId) -> bool {
+        self.holder_of_all.is_some_and(|holder| is_guest(id, holder))
     }
 
     /// Returns whether `holder` has locked all keys. Requests that have waited for the previous one go first.

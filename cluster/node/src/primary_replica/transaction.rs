@@ -23,6 +23,7 @@ use crate::command::scatter::{CROSS_SLOT, Plan};
 use crate::command::transaction::Transaction;
 use crate::command::{Invocation, OwnedInvocation, Statement};
 use crate::context::Feature;
+use crate::encoding::transaction::TransactionId;
 use crate::protocol_events::Subject;
 use crate::request::coordination::{self, single_reply};
 use crate::request::pipeline::{Caller, PipelineOrder, Slots};
@@ -51,7 +52,7 @@ impl Dispatcher {
 
         transaction.commands().for_each(|command| expect_values(&keyspace, &command));
         let shard = keyspace.shard_of(first);
-        if slots.iter().all(|slot| keyspace.shard_of(*slot) == shard) {
+        if order.pause().is_none() && slots.iter().all(|slot| keyspace.shard_of(*slot) == shard) {
             let is_repeatable = transaction.only_reads();
             let work = Work::Transaction(transaction);
             let call = ShardWork { shard, work, is_repeatable, slot: Some(first) };
@@ -86,7 +87,9 @@ impl Dispatcher {
         order: &PipelineOrder,
     ) -> Option<Execution> {
         let host = &self.host;
-        let keyspace = host.keyspace(id).filter(|_| order.is_idle() && host.is_upgraded())?;
+        let keyspace = host
+            .keyspace(id)
+            .filter(|_| order.is_idle() && order.pause().is_none() && host.is_upgraded())?;
         let mut slots = transaction.keys().map(slots::slot);
         let shard = keyspace.shard_of(slots.next().filter(|slot| keyspace.is_primary(*slot))?);
         let mut sizes = transaction.statements.iter().flat_map(Statement::sizes);
@@ -114,6 +117,16 @@ impl Dispatcher {
     /// Returns whether this node coordinates the commands of RESP clients.
     pub(crate) fn coordinates(&self) -> bool {
         !self.calls.redirects() && self.host.context.supports(Feature::CacheTransactions)
+    }
+
+    /// See `CacheCoordinator::with_all_keys_locked`.
+    pub(crate) async fn with_all_keys_locked(
+        &self,
+        id: KeyspaceId,
+        caller: &Caller,
+        work: impl AsyncFn(TransactionId) -> Reply,
+    ) -> Result<Reply, Reply> {
+        self.coordinator.with_all_keys_locked(id, caller, work).await
     }
 
     /// Runs a transaction with a coordinator. The caller keeps the pipeline order.

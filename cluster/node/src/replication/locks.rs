@@ -14,7 +14,7 @@ use prost::Message as _;
 use tokio::sync::oneshot;
 
 use crate::context::now;
-use crate::encoding::transaction::{Event, Record, TransactionId};
+use crate::encoding::transaction::{Event, Record, TransactionId, is_guest};
 use crate::state_machine::Transactions;
 
 /// No transaction is prepared while a shard's intents have this size. Checkpoints include them.
@@ -48,7 +48,7 @@ pub(super) struct Reservation {
     pub(super) until_us: u64,
 }
 
-/// Keeps all writes out of the shard.
+/// Keeps all writes out of the shard, except those of its guests.
 #[derive(Clone, Copy)]
 struct Pause {
     holder: TransactionId,
@@ -113,6 +113,7 @@ impl Locks {
     /// Returns whether a transaction may prepare or decide on a key of this hash slot.
     pub(super) fn admits(&self, applied: &Transactions, id: TransactionId, slot: u16) -> bool {
         match self.holder(slot) == Some(id) {
+            _ if self.is_guest(id) => !self.is_locked(applied, slot),
             true => self.pause.is_none() && !self.is_locked(applied, slot),
             false => self.allows(applied, Need::Reserve { slot, displaces_us: u64::MAX }),
         }
@@ -146,7 +147,7 @@ impl Locks {
         slots: BTreeSet<u16>,
     ) -> Option<Need> {
         let Reservation { holder, displaces_us, .. } = reservation;
-        if self.released.contains(&holder) {
+        if self.released.contains(&holder) || self.is_guest(holder) {
             return None;
         }
         for slot in slots {
@@ -183,6 +184,11 @@ impl Locks {
             None => self.pause = Some(Pause { holder: id, nonce: random_u64().max(1), until_us }),
         }
         None
+    }
+
+    /// A guest disregards reservations, because their holders wait for the end of its pause.
+    fn is_guest(&self, id: TransactionId) -> bool {
+        self.pause.is_some_and(|pause| is_guest(id, pause.holder))
     }
 
     /// Returns 0 unless this holder has the pause.

@@ -86,6 +86,8 @@ struct Options {
     accepts_estimates: bool,
     consistency: Option<Consistency>,
     origin: Option<u64>,
+    /// See `PipelineOrder::pause`.
+    pause: Option<u64>,
 }
 
 #[derive(Debug, Default)]
@@ -338,8 +340,19 @@ impl PipelineOrder {
         order
     }
 
-    pub(crate) fn accepts_estimates(&self) -> bool {
-        self.state.borrow().options.accepts_estimates
+    /// Returns whether a read over all keys must pause the writes of its keyspace.
+    pub(crate) fn needs_pause(&self) -> bool {
+        let Options { accepts_estimates, pause, .. } = self.state.borrow().options;
+        !accepts_estimates && pause.is_none()
+    }
+
+    /// Returns the id of the pause within which the commands run; see `Node::pause_writes`.
+    pub(crate) fn pause(&self) -> Option<u64> {
+        self.state.borrow().options.pause
+    }
+
+    pub(crate) fn set_pause(&self, id: Option<u64>) {
+        self.change_options(|options| options.pause = id);
     }
 
     /// Sets whether this node may serve the connection's reads as a follower (`READONLY`).

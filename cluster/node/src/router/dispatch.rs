@@ -233,8 +233,11 @@ impl Router {
             false if self.context.orders_reads_by_key() => (Kind::Read, Slots::from_iter(slots)),
             false => (Kind::Read, Slots::None),
         };
-        let job =
-            if spans_shards { Job::Atomic(shards, request.task) } else { Job::of(shards, request) };
+        let job = if spans_shards || order.pause().is_some() {
+            Job::Atomic(shards, request.task)
+        } else {
+            Job::of(shards, request)
+        };
         self.begin(job, kind, slots, Caller::new(order))
     }
 

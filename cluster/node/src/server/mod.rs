@@ -51,6 +51,7 @@ mod items;
 mod keyspaces;
 mod leases;
 mod multi_master;
+mod pauses;
 mod pubsub;
 mod readiness;
 mod redis_nodes;

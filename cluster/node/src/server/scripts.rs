@@ -6,6 +6,7 @@ use bytes::Bytes;
 use evenkeel_core::placement::catalog::VERSION_SCRIPTS;
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
+use futures_util::future::OptionFuture;
 
 use crate::api::Execution;
 use crate::cache::Scope;
@@ -19,6 +20,7 @@ use crate::encoding::refusal::{Limit, Refusal};
 use crate::multi_master::needs_consensus;
 use crate::placement::Route;
 use crate::request::pipeline::{Caller, Entry, Kind, Nesting, PipelineOrder, Slots};
+use crate::request::split::to_completion;
 use crate::server::Node;
 use crate::task::Task;
 
@@ -86,29 +88,54 @@ impl Node {
         keyspace: u8,
         mut transaction: Transaction,
         order: PipelineOrder,
-        mut first: Option<Execution>,
+        first: Option<Execution>,
     ) -> Reply {
+        let reply = match first {
+            Some(execution) => execution.reply().await,
+            None => self.try_scripts(keyspace, &mut transaction, &order).await,
+        };
+        let reply = self.coordinate_if_needed(keyspace, &transaction, &order, reply).await;
+        match Refusal::decode(&reply) {
+            Some(Refusal::NeedsListing(_)) => {
+                to_completion(Box::pin(self.answer_listings(keyspace, transaction, order, reply)))
+                    .await
+            }
+            _ => reply,
+        }
+    }
+
+    /// Repeats the scripts with the listings that they ask for, of which `reply` is the first.
+    async fn answer_listings(
+        self: Rc<Node>,
+        keyspace: u8,
+        mut transaction: Transaction,
+        order: PipelineOrder,
+        mut reply: Reply,
+    ) -> Reply {
+        // A coordinator cannot evaluate a statement over all keys.
+        let pausing = (!transaction.covers_all_keys()).then(|| self.pause_writes(keyspace, &order));
+        let _pause = match OptionFuture::from(pausing).await.transpose() {
+            Ok(pause) => pause,
+            Err(error) => return error,
+        };
+
         let mut listed = Listed::default();
-        loop {
-            let reply = match first.take() {
-                Some(execution) => execution.reply().await,
-                None => self.try_scripts(keyspace, &mut transaction, &order).await,
-            };
-            let reply = self.coordinate_if_needed(keyspace, &transaction, &order, reply).await;
-            let Some(Refusal::NeedsListing(request)) = Refusal::decode(&reply) else {
-                return reply;
-            };
+        while let Some(Refusal::NeedsListing(request)) = Refusal::decode(&reply) {
             if !is_unapplied(&reply) {
                 return ErrorKind::Incomplete.reply("a script cannot list keys in a transaction on several shards of this keyspace; other shards may have changed");
             }
-            match Box::pin(self.list_keys(keyspace, &request.pattern, &order, &mut listed)).await {
+            match self.list_keys(keyspace, &request.pattern, &order, &mut listed).await {
                 Ok(keys) => listed.size += request.answer(transaction.scripts_mut(), keys),
                 Err(error) => return error,
             }
             if LISTED_SIZE_MAX < listed.size {
                 return past_limit(&format!("match {LISTED_SIZE_MAX} bytes of keys"));
             }
+
+            reply = self.try_scripts(keyspace, &mut transaction, &order).await;
+            reply = self.coordinate_if_needed(keyspace, &transaction, &order, reply).await;
         }
+        reply
     }
 
     async fn list_keys(

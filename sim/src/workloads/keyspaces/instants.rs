@@ -23,8 +23,9 @@ use crate::workloads::push_session::PushSession;
 const KEYSPACES: [(u8, &str); 2] = [(211, "paxos"), (212, "primary-replica")];
 const SHARD_COUNT: u16 = 3;
 const KEY_COUNT: usize = 6;
-const VERBS: &str =
-    "set set set move move move move delete flush get get exists count count list list";
+const VERBS: &str = "set set set move move move move delete flush get get exists count count list list multi script";
+
+const LIST_AND_DELETE: &str = "return {#redis.call('KEYS', '*'), redis.call('DEL', unpack(KEYS))}";
 
 pub(crate) struct Client {
     index: u32,
@@ -76,14 +77,19 @@ impl NamedClient for Client {
             "get" => format!("MGET {all}"),
             "exists" => format!("EXISTS {all}"),
             "count" => "DBSIZE".to_owned(),
+            "multi" => format!("MULTI\nDBSIZE\nDEL {all}\nEXEC"),
+            "script" => format!("EVAL \"{LIST_AND_DELETE}\" {} {all}", 2 * KEY_COUNT),
             _ => "KEYS *".to_owned(),
         };
+        let elections = world.invariants.borrow().elections();
         let reply = session.ask(&lines, lines.lines().count()).await?;
+        let is_disturbed =
+            world.fault_count() != 0 || world.invariants.borrow().elections() != elections;
 
         let may_lose_keys = may_lose_data(&world.plan) || !is_durable && world.fault_count() != 0;
         if world.plan.knobs.promises_one_redis() && !matches!(verb, "set" | "move") {
             self.checked_count += u64::from(!reply.is_error());
-            if let Err(claim) = check(verb, &reply, may_lose_keys) {
+            if let Err(claim) = check(verb, &reply, may_lose_keys, is_disturbed) {
                 Client::fail(world, format!("{verb} replies {}: {claim}", describe(&reply)));
             }
         }
@@ -95,9 +101,24 @@ impl NamedClient for Client {
     }
 }
 
-fn check(verb: &str, reply: &Reply, may_lose_keys: bool) -> Result<(), &'static str> {
+fn check(
+    verb: &str,
+    reply: &Reply,
+    may_lose_keys: bool,
+    is_disturbed: bool,
+) -> Result<(), &'static str> {
     let (count, values) = match reply {
+        Reply::Array(counts)
+            if let [Reply::Integer(listed), Reply::Integer(deleted)] = counts[..] =>
+        {
+            return if listed == deleted || is_disturbed {
+                Ok(())
+            } else {
+                Err("a write came between its two parts")
+            };
+        }
         Reply::Integer(count) => (*count as usize, BTreeSet::new()),
+        Reply::Array(_) if verb == "multi" => return Ok(()),
         Reply::Array(items) => {
             let found = items
                 .iter()

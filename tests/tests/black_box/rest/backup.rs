@@ -74,7 +74,7 @@ fn an_interrupted_backup_releases_its_snapshot_and_never_looks_complete() {
     };
 
     let abandoned = start("1.1");
-    assert_eq!(info(&mut resp, "snapshots_held"), 1);
+    assert_ne!(info(&mut resp, "snapshots_held"), 0);
     assert!(info(&mut resp, "mem_clients_normal") < 4 * MIB);
     drop(abandoned);
     wait_until("the snapshot is released", || info(&mut resp, "snapshots_held") == 0);

@@ -53,7 +53,7 @@ impl BackupClient {
             || PlantedBug::SnapshotsOpenedInTurn.is_planted();
         let result = match skips_pause {
             true => open().await.map_err(|_| snapshot_gone("a shard has failed").into()),
-            false => self.router.while_paused(&keyspaces, &caller, open).await,
+            false => self.router.while_paused(&keyspaces, &caller, async |_| open().await).await,
         };
         result.map_err(|error: Reply| {
             release();

@@ -24,7 +24,7 @@ use crate::api::TransactionStatus;
 use crate::command::transaction::{Destination, Effects};
 use crate::context::{Deadline, NodeContext, Outlook, now};
 use crate::diagnostics::counters::count;
-use crate::encoding::transaction::TransactionId;
+use crate::encoding::transaction::{TransactionId, new_id};
 use crate::primary_replica::call::{RETRY_PAUSE, ShardCalls, dropped};
 use crate::primary_replica::forward::{Forwarded, PrimaryRoute, RemotePrimaries, RequestKind};
 use crate::primary_replica::host::Host;
@@ -120,7 +120,7 @@ impl Coordinator for CacheCoordinator {
         while !progress.has_timed_out(&self.host) {
             self.check_not_stopping()?;
             let keyspace = self.host.keyspace(id).ok_or_else(dropped)?;
-            let running = self.begin_attempt();
+            let running = self.begin_attempt(caller);
             let mut attempt = LockingAttempt::new(self, &keyspace, &running, &mut progress);
             let result =
                 Box::pin(self.try_transaction(&keyspace, request, &mut attempt, waits)).await;
@@ -181,7 +181,7 @@ impl CacheCoordinator {
         self: &Rc<Self>,
         id: KeyspaceId,
         caller: &Caller,
-        work: impl AsyncFn() -> Reply,
+        work: impl AsyncFn(TransactionId) -> Reply,
     ) -> Result<Reply, Reply> {
         let deadline = caller.deadline(&self.host.context);
         let mut progress =
@@ -191,9 +191,9 @@ impl CacheCoordinator {
         while !progress.has_timed_out(&self.host) {
             self.check_not_stopping()?;
             let keyspace = self.host.keyspace(id).ok_or_else(dropped)?;
-            let running = self.begin_attempt();
+            let running = self.begin_attempt(caller);
             let result = LockingAttempt::new(self, &keyspace, &running, &mut progress)
-                .with_all_keys_locked(work())
+                .with_all_keys_locked(work(running.id))
                 .await;
             drop(runtime::spawn(Rc::clone(self).finish(running, false)));
 
@@ -211,8 +211,8 @@ impl CacheCoordinator {
         Err(progress.timeout_error())
     }
 
-    fn begin_attempt(&self) -> Rc<Running> {
-        let running = Rc::new(Running { id: runtime::random_u64(), ..Running::default() });
+    fn begin_attempt(&self, caller: &Caller) -> Rc<Running> {
+        let running = Rc::new(Running { id: new_id(caller.order.pause()), ..Running::default() });
         self.running.borrow_mut().insert(running.id, Rc::clone(&running));
         running
     }

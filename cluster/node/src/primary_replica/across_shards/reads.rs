@@ -37,14 +37,15 @@ impl Participant {
         read: &Read,
     ) -> Result<Reply, NotExecuted> {
         // The holder of all keys may be waiting for this transaction on another node.
-        if own.keys.is_empty() && keyspace.locks().are_all_locked() {
+        let is_guest = keyspace.locks().is_guest(own.id);
+        if own.keys.is_empty() && keyspace.locks().are_all_locked() && !is_guest {
             return Ok(conflict());
         }
 
         let ids = Vec::from_iter(read.keys.iter().map(|key| KeyId::of(key)));
         let now = now();
 
-        let is_taken = |key: &&KeyId| match read.has_priority {
+        let is_taken = |key: &&KeyId| match read.has_priority || is_guest {
             true => keyspace.locks().holder(**key).is_some_and(|holder| holder != own.id),
             false => keyspace.locks().blocks_id(**key),
         };

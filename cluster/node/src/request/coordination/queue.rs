@@ -89,6 +89,8 @@ pub(crate) async fn coordinate<C: Coordinator>(
 ) -> Result<(Reply, ReadSet), Reply> {
     let id = C::id_of(keyspace);
     let keys = match caller.order.is_joined() {
+        // The other transactions wait for the end of its pause.
+        _ if caller.order.pause().is_some() => Vec::new(),
         // The runs of all connections have one queue for those that write, and one for the others.
         true => vec![(id, request.transaction.statements.iter().any(Statement::may_write).into())],
         false => Vec::from_iter(

@@ -84,10 +84,10 @@ impl Router {
         caller: &Caller,
         read: impl AsyncFn() -> Reply,
     ) -> Reply {
-        if !self.coordinates() || caller.order.accepts_estimates() {
+        if !self.coordinates() || !caller.order.needs_pause() {
             return read().await;
         }
-        let work = async || Ok(read().await.into_result()?);
+        let work = async |_| Ok(read().await.into_result()?);
         self.while_paused(&[keyspace], caller, work).await.unwrap_or_else(|error| error)
     }
 

@@ -36,6 +36,7 @@ use crate::command::{Invocation, Statement};
 use crate::config::ClusterMode;
 use crate::context::{Feature, NodeContext, Shards, now};
 use crate::diagnostics::counters::count;
+use crate::encoding::transaction::TransactionId;
 use crate::evaluation::hidden_keys::is_hidden;
 use crate::protocol_events::stall_at;
 use crate::request::coordination::{
@@ -173,16 +174,16 @@ impl Router {
         reply
     }
 
-    /// Runs `work` while no client's write takes effect in these keyspaces, and repeats it if the pause was
+    /// Runs `work` with the id of a pause of these keyspaces, and repeats it if the pause was
     /// interrupted. The future must not be dropped, because writers would then wait until the pause expires.
     pub(crate) async fn while_paused<T>(
         &self,
         keyspaces: &[KeyspaceId],
         caller: &Caller,
-        work: impl AsyncFn() -> Result<T, Failure>,
+        work: impl AsyncFn(TransactionId) -> Result<T, Failure>,
     ) -> Result<T, Reply> {
         let run = async |attempt: &mut OptimisticAttempt<'_>| {
-            attempt.while_paused(keyspaces, work()).await
+            attempt.while_paused(keyspaces, work(attempt.id())).await
         };
         self.retry_on_all_keys(self.context.shards(keyspaces[0]), caller, run).await
     }

@@ -19,7 +19,7 @@ use prost::Message as _;
 use crate::command::OwnedInvocation;
 use crate::command::transaction::Effects;
 use crate::context::{Deadline, Feature, Shards, now};
-use crate::encoding::transaction::TransactionId;
+use crate::encoding::transaction::{TransactionId, new_id};
 use crate::evaluation::hidden_keys::{
     CombineRequest, CombinedSource, CopyRequest, is_hidden, is_request,
 };
@@ -86,7 +86,7 @@ impl<'a> OptimisticAttempt<'a> {
         keys: BTreeSet<Bytes>,
         deadline: Deadline,
     ) -> OptimisticAttempt<'a> {
-        let id = runtime::random_u64();
+        let id = new_id(caller.order.pause());
         let read_set = ReadSet::new(&router.context, shards);
         OptimisticAttempt {
             router,
@@ -113,12 +113,16 @@ impl<'a> OptimisticAttempt<'a> {
         if EXCUSED_COPY_COUNT_MAX < self.copy_count {
             self.deadline = self.first_deadline;
         }
-        (self.id, self.reserves) = (runtime::random_u64(), true);
+        (self.id, self.reserves) = (new_id(self.caller.order.pause()), true);
     }
 
     /// See `Nesting::Tentative`.
     pub(super) fn is_tentative(&self) -> bool {
         self.caller.order.is_tentative()
+    }
+
+    pub(super) fn id(&self) -> TransactionId {
+        self.id
     }
 
     pub(super) fn reserves(&self) -> bool {

@@ -39,7 +39,9 @@ impl OptimisticAttempt<'_> {
             this.deadline = this.router.context.timeouts().start();
             let after = this.ask_all(&groups, Action::Pause(())).await?;
             let is_same = |(one, other): (&Summary, &Summary)| {
-                one.pause_nonce == other.pause_nonce && one.commit_count == other.commit_count
+                // A leader of release 0.5.0 has no nonce, and pauses only transactions.
+                let has_commits = one.pause_nonce == 0 && one.commit_count != other.commit_count;
+                one.pause_nonce == other.pause_nonce && !has_commits
             };
             let has_lasted =
                 before.iter().zip(&after).all(is_same) && this.groups_of(keyspaces)? == groups;
