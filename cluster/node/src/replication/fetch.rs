@@ -30,6 +30,9 @@ pub(super) mod repair;
 /// Maximum number of concurrent record reads for a snapshot view. It is low to leave the disk free
 /// for client reads.
 const READS_AHEAD_MAX: usize = 16;
+/// A snapshot reads more records at once if they are small, because on a busy node each batch takes a whole round.
+const VIEW_READS_MAX: usize = 128;
+const VIEW_READ_BYTES: usize = 1024 * 1024;
 
 /// Maximum number of concurrent record reads for one request.
 const REQUEST_READ_COUNT_MAX: usize = 32;
@@ -182,9 +185,12 @@ impl ValueFetcher {
         }
 
         on_disk.sort_unstable_by_key(|entry| entry.pointer);
+        let largest = on_disk.iter().map(|entry| entry.pointer.0.size as usize).max().unwrap_or(1);
+        let count = (VIEW_READ_BYTES / largest.max(1)).clamp(READS_AHEAD_MAX, VIEW_READS_MAX);
+
         let mut on_disk = on_disk.iter().map(|entry| (entry.pointer, entry));
         while on_disk.len() != 0 {
-            for read in self.storage.begin_reads(&mut on_disk, READS_AHEAD_MAX) {
+            for read in self.storage.begin_reads(&mut on_disk, count) {
                 for (entry, value) in read.values().await {
                     let value = match value {
                         Some(value) => value,

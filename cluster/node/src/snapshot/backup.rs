@@ -53,9 +53,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Maximum memory that a set may use for the old state of keys that change before they are read.
 const COPY_ON_WRITE_BYTES_MAX: usize = 1024 * 1024 * 1024;
 
-/// A snapshot keeps the old values too while it has saved less than this.
-const KEPT_VALUE_BYTES_MAX: usize = 8 * 1024 * 1024;
-
 /// A part takes this many changed keys before others.
 const EARLY_KEY_COUNT: usize = 4096;
 
@@ -196,7 +193,6 @@ impl Backups {
             false => Some(self.storage.engine_mut().pin()),
         };
         let view = group.open_view(self.context.slots_of(number), scaled(COPY_ON_WRITE_BYTES_MAX));
-        view.keep_values(scaled(KEPT_VALUE_BYTES_MAX));
         let taken_ms = group.time_ms();
         let backup = Rc::new(Backup {
             group: group.number(),
@@ -245,14 +241,19 @@ impl Backups {
         Reply::Array(numbers.iter().map(|it| Reply::Integer(*it as i64)).chain(bounds).collect())
     }
 
-    /// Drops a set of snapshots when its client is idle, a view is invalid, it holds memory or disk
-    /// space that the node needs, or the node shuts down.
+    /// Lets a set of snapshots keep old values with a quarter of its memory. Drops it when its client is idle, a view
+    /// is invalid, it holds memory or disk space that the node needs, or the node shuts down.
     async fn watch_set(self: Rc<Self>, id: u64) {
         loop {
             runtime::sleep(POLL_INTERVAL).await;
             let all = self.members(id);
             let Some(backup) = all.iter().max_by_key(|it| it.last_request_us.get()) else { return };
             let copied: usize = all.iter().map(|it| it.view.pre_image_bytes()).sum();
+            let value_room = (scaled(COPY_ON_WRITE_BYTES_MAX) / 4).saturating_sub(copied);
+            all.iter().for_each(|it| {
+                it.view.keep_values(it.view.pre_image_bytes() + value_room / all.len())
+            });
+
             let idle_us =
                 runtime::clock::monotonic_us().saturating_sub(backup.last_request_us.get());
             let is_idle = IDLE_TIMEOUT.as_micros() as u64 <= idle_us

@@ -35,7 +35,9 @@ fn a_single_node_serves_commands() {
 #[test]
 fn an_mset_that_exceeds_one_entry_is_applied_in_all_shards() {
     runtime::block_on(async {
-        let node = start(&cluster(1, 2), 0, MemoryDisk::new()).await;
+        let mut config = config(&cluster(1, 2), 0);
+        config.engine.segment_size = 8 << 20;
+        let node = Node::start(config, Box::new(MemoryDisk::new())).await.unwrap();
         serving(&[&node]).await;
         let value = "v".repeat(1 << 20);
         let keys = ["{a}1", "{a}2", "{a}3", "{a}4", "{a}5"];

@@ -264,6 +264,15 @@ impl Operation {
         self.ended_ns.is_none() && (tolerance.loses_updates || self.steps.iter().any(is_chosen))
     }
 
+    /// Returns whether it is a transaction that has not run. Its connection answers that without a place in the
+    /// pipeline.
+    fn is_discarded(&self) -> bool {
+        self.steps.last().is_some_and(|(command, outcome)| {
+            let is_aborted = matches!(outcome, Outcome::Replied(Reply::Error(text)) if text.starts_with("EXECABORT"));
+            is_aborted || name_of(command) == "discard"
+        })
+    }
+
     /// Returns whether it is one command that a node runs in a phase of reads.
     fn is_plain_read(&self) -> bool {
         !self.writes && !self.uses_watches && self.steps.len() == 1 && !self.is_in_script
@@ -304,7 +313,7 @@ fn link(operations: &mut [Operation], tolerance: Tolerance) {
             let is_ordered = changes_phase
                 || !(tolerance.separates_shards
                     || earlier.is_listing_part && later.is_listing_part);
-            !earlier.keys.is_disjoint(&later.keys)
+            !earlier.keys.is_disjoint(&later.keys) && !earlier.is_discarded()
                 || earlier.uses_watches && later.uses_watches
                 || is_ordered && !tolerance.orders_by_key && earlier.ended_ns.is_some()
         };
