@@ -46,8 +46,9 @@ impl NamedClient for Client {
         }
     }
 
+    /// Only on such a connection do reads across shards overlap with others.
     fn greeting(&self) -> Vec<String> {
-        Vec::new()
+        Vec::from_iter((self.role == "unite").then(|| "CLIENT UNORDERED ON".to_owned()))
     }
 
     fn draw(&self, world: &World, random: &mut Random) -> (&'static str, u64) {
@@ -107,11 +108,13 @@ impl Client {
         select(world, session, CACHE).await?;
         let newest = session.ask(&format!("GET {PREFIX}newest"), 1).await?;
         let number = number_of(&newest).filter(|number| *number != 0)?;
-        let listed = session.ask(&format!("KEYS {PREFIX}row:{number}:*"), 1).await?;
+        let listed =
+            session.ask(&format!("SCAN 0 MATCH {PREFIX}row:{number}:* COUNT 100000"), 1).await?;
 
         // After a fault, a cache may have lost the row.
-        if listed == Reply::Array(Vec::new()) && world.plan.faults.is_empty() {
-            Client::fail(world, format!("`KEYS` misses row {number}, whose transaction was seen"));
+        let nothing = Reply::Array(vec![Reply::bulk("0"), Reply::Array(Vec::new())]);
+        if listed == nothing && world.plan.faults.is_empty() {
+            Client::fail(world, format!("`SCAN` misses row {number}, whose transaction was seen"));
         }
         self.checked_count += 1;
         Some(())
