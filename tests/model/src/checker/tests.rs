@@ -90,11 +90,8 @@ fn order_matters_in_mget_but_not_in_keys() {
 }
 
 #[test]
-fn an_expired_key_may_be_listed_briefly_unless_it_was_found_absent() {
-    let set = "SET a 1 PX 1 -> +OK";
-    assert_replies(&[set], "KEYS *", &["*$a", "*"], &[]);
-    assert_replies(&[set, "GET a -> _"], "KEYS *", &["*"], &["*$a"]);
-    assert_replies(&[&[set][..], &["GET b -> _"; 5]].concat(), "KEYS *", &["*"], &["*$a"]);
+fn an_expired_key_is_not_listed() {
+    assert_replies(&["SET a 1 PX 1 -> +OK"], "KEYS *", &["*"], &["*$a"]);
 }
 
 #[test]
