@@ -1,12 +1,14 @@
-about: New leaders get pipelined writes to keys that the entries of their predecessors are about to change.
+about: New leaders get writes to keys that the entries of their predecessors are about to change or lock.
 nodes: 3
-lasts: 12s
+lasts: 10s
 clients: 1
-think: 20ms
+think: 500ms
 objects: [register]
-knobs: { shard_count: 1, client_timeout: 4s, request_timeout: 200ms, pipelines: true, rewrites: true, disk_slowness: 40, link: { latency_us: 5000 }, buggify: [node/key-by-key] }
+workloads: [bank]
+knobs: { shard_count: 2, heartbeat_us: 20000, client_timeout: 4s, request_timeout: 2s, segment_size: 65536, disk_slowness: 40, link: { latency_us: 5000 }, buggify: [node/key-by-key] }
+settings: { clients_times: 4 }
 faults:
   - at: 1s..1200ms
-    times: 26
-    every: 400ms
-    fault: { transfer-leader: { to: any } }
+    times: 12
+    every: 700ms
+    fault: { kill-leader: { death: process, down: 200ms..300ms } }
