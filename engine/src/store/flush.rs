@@ -1,10 +1,11 @@
-//! Empties hash slots of a `MemoryOnly` store at once, and frees their memory in steps.
+//! Empties hash slots of a store at once, and frees their memory in steps.
 //!
 //! Each slot has a small generation number, and an item has that of its slot when it was written.
 //! A flush advances the number, which turns the slot's items into *flushed* items. They stay in the
 //! index and count against the budget, until a sweep over the arena, an eviction or a write of the
 //! same key removes them. If a flush leaves no key at all, the store's structures are replaced
 //! instead. The old ones no longer count against the budget, and take only a deallocation to free.
+//! A store that is backed by a log has no generations, and can only be replaced as a whole.
 //!
 //! Invariant: no lookup, iteration, key count or listener sees a flushed item, and no key has both a
 //! flushed and a current item.
@@ -14,6 +15,7 @@ use std::ops::Range;
 
 use super::arena::Queue;
 use super::item::{self, GENERATION_COUNT};
+use super::spill_table::SpillTable;
 use super::{RECLAIMED_COUNT_MAX, SLOT_COUNT, SLOTS_PER_GROUP, Store, Tier};
 use crate::index::{ItemAddress, Tag};
 
@@ -107,15 +109,18 @@ impl Store {
     /// Like `clear_slots`, in a time that does not depend on the number of keys. The caller then
     /// calls `shrink_step` until it returns `false`, which frees the memory.
     ///
-    /// # Panics
-    /// If the store is not `MemoryOnly`.
+    /// In a store that is backed by a log, that holds only for all slots.
     #[doc(hidden)]
     pub fn flush_slots(&mut self, slots: Range<u16>) {
-        assert!(self.tier == Tier::MemoryOnly, "a log needs the removal of each key");
         if slots == (0..SLOT_COUNT) {
+            self.segment_usage.cleared_all();
+            self.spill_table = SpillTable::default();
             self.replace_structures();
             return self.reset();
+        } else if self.tier == Tier::BackedByLog {
+            return self.clear_slots(slots);
         }
+
         for slot in slots {
             let len = self.len_in(slot);
             if len == 0 {

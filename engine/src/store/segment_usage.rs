@@ -425,6 +425,13 @@ impl SegmentUsage {
         }
     }
 
+    /// Like `cleared` for all slots, whose keys were not removed one by one.
+    pub(super) fn cleared_all(&mut self) {
+        self.cleared(&(0..u16::MAX));
+        self.buckets.iter_mut().for_each(|bucket| bucket.spilled = 0);
+        (self.live, self.total) = Default::default();
+    }
+
     /// Counts a value as live in the segment that its pointer refers to.
     pub(super) fn add_value(&mut self, header: &Header) {
         self.add(header.pointer.location.segment, Live::of(header));

@@ -15,7 +15,7 @@ use evenkeel_core::placement::catalog::SHARD_TOTAL_MAX;
 use evenkeel_core::replica::Effects;
 use evenkeel_engine::Histogram;
 use evenkeel_runtime as runtime;
-use tokio::sync::Notify;
+use tokio::sync::{Mutex, Notify};
 
 use self::driver::Unflushed;
 use crate::api::{NodeMetrics, NodeStatus};
@@ -34,6 +34,7 @@ use crate::transport::{Forwarder, Peers};
 mod apply;
 mod backpressure;
 mod driver;
+mod flush_turns;
 mod log_repair;
 
 /// Starts the catch-up of a follower. The first argument is the group number.
@@ -74,6 +75,8 @@ pub(crate) struct Groups {
     role_changes: Cell<u64>,
     /// Number of times that a committed entry had to wait for a spilled key.
     stalls: Cell<u64>,
+    /// Held by the group that applies a large flush.
+    flush_turn: Mutex<()>,
     /// Time from an append until it is durable.
     commit_us: RefCell<Histogram>,
     /// When the engine last reported records durable.
@@ -125,6 +128,7 @@ impl Groups {
             leader_changes: Cell::default(),
             role_changes: Cell::default(),
             stalls: Cell::default(),
+            flush_turn: Mutex::default(),
             commit_us: RefCell::default(),
             durable_at: Cell::new(Micros(0)),
             metrics: RefCell::default(),

@@ -556,8 +556,8 @@ impl Leader {
         confirmed: bool,
     ) -> Option<Attempt<LogIndex>> {
         // Entries of earlier leaders are not applied yet. A write evaluated now could fail its
-        // conditions, and later writes of its pipeline would overtake its retry. A quorum
-        // confirmation completes only after those entries are applied.
+        // conditions, and later writes of its pipeline would overtake its retry. It could also
+        // miss a lock. A quorum confirmation completes only after those entries are applied.
         let is_early = !confirmed && group.machine.applied.0 < group.term.start_index;
         if is_early && !PlantedBug::EvaluatedTooEarly.is_planted() {
             return Some(self.confirm(group));

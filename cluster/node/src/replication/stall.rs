@@ -1,5 +1,5 @@
 //! The state of a group whose committed entries cannot be applied yet because their keys may be
-//! spilled.
+//! spilled, or a large flush waits for its turn.
 //!
 //! A stalled group continues to accept entries, and applies them once `groups::apply` has reloaded
 //! the keys.
@@ -24,6 +24,16 @@ pub(crate) struct Stall {
     reads: VecDeque<(LogIndex, ReadId)>,
     /// A task is reloading spilled keys for this group.
     pub(super) is_reloading: bool,
+    pub(super) flush_turn: FlushTurn,
+}
+
+/// See `groups::flush_turns`.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+pub(super) enum FlushTurn {
+    #[default]
+    None,
+    Awaited,
+    Granted,
 }
 
 impl Group {

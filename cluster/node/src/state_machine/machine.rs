@@ -224,7 +224,7 @@ impl StateMachine {
     fn flush(&mut self, slots: Range<u16>, index: LogIndex, store: &mut Store) {
         let emptied = slots.clone().filter(|slot| store.len_in(*slot) != 0);
         self.delete_watermarks.extend(emptied.map(|slot| (slot, index.0)));
-        store.clear_slots(slots);
+        store.flush_slots(slots);
     }
 
     /// Returns whether the next entry removes all keys if it takes effect.

@@ -36,6 +36,12 @@ struct Stored {
 }
 
 impl Transactions {
+    /// Returns the flush of an intent, if one has any.
+    #[inline]
+    pub(crate) fn prepared_flush(&self) -> Option<Flush> {
+        self.stored.intents.values().find_map(|intent| intent.flush)
+    }
+
     /// Returns the flush that takes effect with a record that has not been applied.
     pub(crate) fn flush_of(&self, record: &Record) -> Option<Flush> {
         match record.event.as_ref()? {

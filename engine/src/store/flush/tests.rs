@@ -5,8 +5,8 @@ use std::rc::Rc;
 use proptest::prelude::*;
 
 use super::*;
-use crate::ValueType;
 use crate::store::{Due, Eviction, StoreOptions, Value};
+use crate::{Location, ValueType};
 
 const SLOTS: Range<u16> = 0..4;
 
@@ -184,4 +184,36 @@ fn the_structures_of_an_emptied_store_are_freed_in_several_steps() {
         while store.shrink_step() {}
         assert!(store.flushed.replaced.is_empty());
     }
+}
+
+#[test]
+fn a_flush_of_a_whole_log_backed_store_leaves_nothing_live() {
+    let slot_of = |key: &[u8]| u16::from(key[0]) % SLOTS.end;
+    let options = StoreOptions {
+        tier: Tier::BackedByLog,
+        memory_bytes_max: u64::MAX,
+        eviction: Eviction::Lru,
+        slot_of,
+    };
+    let mut store = Store::new(options);
+    store.track_changes(std::slice::from_ref(&(0..SLOT_COUNT)));
+    let put = |store: &mut Store, key: u32| {
+        let location = Location { segment: key / 100, offset: key * 64, size: 64 };
+        store.put(
+            key as u16 % SLOTS.end,
+            &key.to_le_bytes(),
+            b"value",
+            1,
+            u64::from(key % 2),
+            Some((location, 0)),
+        );
+    };
+    (0..1000).for_each(|key| put(&mut store, key));
+
+    store.flush_slots(0..SLOT_COUNT);
+    assert!(store.is_empty() && store.live().is_empty() && !has(&store, 7));
+
+    put(&mut store, 7);
+    while store.shrink_step() {}
+    assert_eq!((store.len(), store.live_total().count), (1, 1));
 }

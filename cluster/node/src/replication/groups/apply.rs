@@ -29,6 +29,7 @@ use crate::protocol_events::{AppliedEntry, ProtocolEvent, has_listener};
 use crate::replication::group::Group;
 use crate::replication::groups::Groups;
 use crate::replication::proposals::{ProposalResult, Waiter};
+use crate::replication::stall::FlushTurn;
 use crate::state_machine::{MetaRecord, Outcome, is_expired, keys_of};
 use crate::storage::{Hold, to_log_record};
 use crate::types::collection::Kind;
@@ -70,6 +71,8 @@ impl Groups {
                     "apply stalled on spilled keys"
                 );
                 self.reload_spilled_keys(group);
+                break;
+            } else if self.awaits_flush_turn(group) {
                 break;
             }
             if prefetched == group.machine.applied {
@@ -322,20 +325,25 @@ impl Groups {
     async fn reload_next_keys(self: &Rc<Self>, number: u32) -> Option<()> {
         let mut hold = Hold::default();
         let missing = self.next_spilled_keys(number, &mut hold)?;
-        if missing.is_empty() && !self.get(number).is_stalled() {
+        let may_apply =
+            |group: &Group| group.is_stalled() && group.stall.flush_turn == FlushTurn::None;
+        if missing.is_empty() && !may_apply(&self.get(number)) {
             return None;
         }
         for slot in self.buckets_to_reload(number, &missing) {
             self.spill.reload_bucket(number, slot, &mut hold).await?;
         }
         self.spill.reload_keys(number, &missing, &mut hold, &mut |_, _, _| ()).await?;
-        let mut group = self.get_mut(number);
-        if group.is_stalled() && !group.installing && !self.context.is_closing() {
-            self.apply(&mut group);
-            let applied = group.machine.applied;
-            self.step_group(&mut group, Input::Applied(applied));
-        }
+        self.resume_applying(&mut self.get_mut(number));
         Some(())
+    }
+
+    pub(super) fn resume_applying(self: &Rc<Self>, group: &mut Group) {
+        if group.is_stalled() && !group.installing && !self.context.is_closing() {
+            self.apply(group);
+            let applied = group.machine.applied;
+            self.step_group(group, Input::Applied(applied));
+        }
     }
 
     /// Returns the keys of the next unapplied entries that may be spilled. Adds the hash slots of
