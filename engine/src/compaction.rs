@@ -23,7 +23,6 @@ pub use self::headroom::{Headroom, WriteReserve, checkpoint_size};
 use crate::batch::{Batch, BatchBuilder, Operation};
 use crate::buggify::{BuggifyPoint, buggify};
 use crate::bugs::{Bug, planted};
-pub use crate::compat::compaction::*;
 use crate::error::EngineError;
 use crate::store::{Allowance, Store, StoreSet};
 use crate::{Engine, Location, Record, RecordKind};

@@ -42,7 +42,6 @@ use self::tombstones::{Tombstone, TombstoneWriter};
 use self::work::{Busy, Purpose};
 use crate::ValueType;
 use crate::bugs::{Bug, planted};
-pub use crate::compat::flash::*;
 use crate::disk::{BLOCK_SIZE, Disk, Ticket};
 use crate::error::EngineError;
 use crate::index;

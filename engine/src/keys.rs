@@ -43,8 +43,6 @@ use zeroize::Zeroizing;
 
 use crate::Identity;
 use crate::bugs::{Bug, planted};
-#[cfg(feature = "planted-bugs")]
-pub use crate::compat::keys::*;
 use crate::format::DiskAddress;
 use crate::limits::SEAL_TAG_SIZE;
 

@@ -8,7 +8,6 @@ pub mod batch;
 pub mod buggify;
 pub mod bugs;
 pub mod compaction;
-mod compat;
 pub mod disk;
 mod error;
 pub mod flash;
@@ -29,7 +28,6 @@ pub mod store;
 mod value_type;
 pub mod version;
 
-pub use self::compat::root::*;
 pub use self::error::{AreaName, EngineError, ReadError};
 pub use self::format::record::StoredPayload;
 #[doc(hidden)]

@@ -1,7 +1,6 @@
 //! The engine's size and count limits. Relations between them are checked at compile time.
 
 use crate::batch;
-pub use crate::compat::limits::*;
 use crate::disk::BLOCK_SIZE;
 
 /// Maximum key size that callers should accept, in bytes.

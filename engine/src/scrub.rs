@@ -21,7 +21,6 @@ use std::ops::Range;
 
 use crate::batch::{Batch, Operation};
 use crate::bugs::{Bug, planted};
-pub use crate::compat::scrub::*;
 use crate::location::GRANULE_SIZE;
 use crate::log::Piece;
 use crate::store::{Rank, Spilled, Store, StoreSet, UnspilledKey};

@@ -59,7 +59,6 @@ pub use self::spilled_expiries::DueSegment;
 pub use self::walk::{Rank, UnspilledKey};
 use crate::batch::{KEY_SIZE_MAX, VALUE_SIZE_MAX};
 use crate::buggify::{BuggifyPoint, buggify};
-pub use crate::compat::store::*;
 use crate::histogram::Histogram;
 use crate::index::{self, Index, ItemAddress, Tag};
 use crate::{Location, ValueType};

@@ -10,8 +10,8 @@ faults:
     fault: { network: { faults: { latency_us: 500, duplicate_ppm: 200000 }, lasts: 6s } }
   - at: 3s
     on: primary-replica/reply-held
-    fault: { kill-leader: { death: process, down: 700ms } }
+    fault: { kill-leader: { mode: process, down: 700ms } }
   - at: 3s
     on: primary-replica/replica-promoted
     delay: 1ms..300ms
-    fault: { kill-leader: { death: process, down: 600ms } }
+    fault: { kill-leader: { mode: process, down: 600ms } }

@@ -9,12 +9,12 @@ faults:
   - at: 1s..2s
     times: 3
     every: 6s
-    fault: { partition: { cut: { deaf: node-1 }, lasts: 1050ms..1900ms } }
+    fault: { partition: { cut: { inbound: node-1 }, lasts: 1050ms..1900ms } }
   - at: 3s..4s
     times: 3
     every: 6s
-    fault: { partition: { cut: { deaf: node-2 }, lasts: 1050ms..1900ms } }
+    fault: { partition: { cut: { inbound: node-2 }, lasts: 1050ms..1900ms } }
   - at: 5s..6s
     times: 3
     every: 6s
-    fault: { partition: { cut: { deaf: node-3 }, lasts: 1050ms..1900ms } }
+    fault: { partition: { cut: { inbound: node-3 }, lasts: 1050ms..1900ms } }

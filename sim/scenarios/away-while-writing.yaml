@@ -8,6 +8,6 @@ knobs: { padding: 50000 }
 promises: { silence_max: 2s, lag_max: 2s }
 faults:
   - at: 2s
-    fault: { kill: { node: node-2, death: process, down: 1s } }
+    fault: { kill: { node: node-2, mode: process, down: 1s } }
   - at: 2s
     fault: { disk-slow: { node: node-2, times: 10, lasts: 4s } }

@@ -11,4 +11,4 @@ faults:
     every: 3s
     fault: backup
   - at: 5s..6s
-    fault: { kill-leader: { death: process, down: 500ms } }
+    fault: { kill-leader: { mode: process, down: 500ms } }

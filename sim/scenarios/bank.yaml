@@ -10,4 +10,4 @@ faults:
   - at: 2s..3s
     times: 4
     every: 2s
-    fault: { kill: { node: any, death: process, down: 100ms..900ms } }
+    fault: { kill: { node: any, mode: process, down: 100ms..900ms } }

@@ -9,10 +9,10 @@ knobs: { shard_count: 4, client_timeout: 5s, request_timeout: 1s, buggify: [node
 faults:
   - at: 3s
     on: chunks/large-write-paused
-    fault: { kill-leader: { death: process, down: 300ms } }
+    fault: { kill-leader: { mode: process, down: 300ms } }
   - at: 8s
     on: chunks/staged
-    fault: { kill: { node: any, death: process, down: 400ms } }
+    fault: { kill: { node: any, mode: process, down: 400ms } }
   - at: 13s
     on: chunks/garbage-swept
-    fault: { kill-leader: { death: process, down: 500ms } }
+    fault: { kill-leader: { mode: process, down: 500ms } }

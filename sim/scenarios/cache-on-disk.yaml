@@ -9,10 +9,10 @@ faults:
   - at: 2s..4s
     times: 4
     every: 3s
-    fault: { kill: { node: any, death: process, down: 100ms } }
+    fault: { kill: { node: any, mode: process, down: 100ms } }
   - at: 3s..5s
     times: 2
     every: 5s
-    fault: { kill: { node: any, death: { power: shuffled }, down: 100ms } }
+    fault: { kill: { node: any, mode: { power: shuffled }, down: 100ms } }
   - at: 4s..8s
     fault: { terminate: { node: any, down: 100ms } }

@@ -8,12 +8,12 @@ workloads: [cached-collections]
 knobs: { shard_count: 4, buggify: [node/key-by-key] }
 faults:
   - at: 1s
-    fault: { network: { weather: { latency_us: 2000 }, lasts: 14s } }
+    fault: { network: { faults: { latency_us: 2000 }, lasts: 14s } }
   - at: 3s
     on: primary-replica/write-sent-in-parts
-    fault: { kill: { node: any, death: process, down: 300ms } }
+    fault: { kill: { node: any, mode: process, down: 300ms } }
   - at: 7s
     on: primary-replica/table-changed-during-copy
-    fault: { kill: { node: any, death: process, down: 1s } }
+    fault: { kill: { node: any, mode: process, down: 1s } }
   - at: 11s..12s
     fault: { terminate: { node: any, down: 100ms..500ms } }

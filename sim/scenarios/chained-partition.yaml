@@ -4,7 +4,7 @@ lasts: 12s
 clients: 5
 think: 5ms
 objects: [register, register, counter, text]
-promises: { silence_max: 2s, unled_max: 2s }
+promises: { silence_max: 2s, leaderless_max: 2s }
 faults:
   - at: 2s..3s
     fault: { partition: { cut: { pair: [node-1, node-2] }, lasts: 3s } }

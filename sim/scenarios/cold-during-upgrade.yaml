@@ -9,4 +9,4 @@ promises: { lag_max: 3s }
 settings: { live_copies: 0 }
 faults:
   - at: 2s
-    fault: { kill: { node: node-2, death: process, down: 3s } }
+    fault: { kill: { node: node-2, mode: process, down: 3s } }

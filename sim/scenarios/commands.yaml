@@ -10,7 +10,7 @@ faults:
   - at: 1s..2s
     times: 3
     every: 3s
-    fault: { kill: { node: any, death: process, down: 100ms..900ms } }
+    fault: { kill: { node: any, mode: process, down: 100ms..900ms } }
   - at: 2s..3s
     times: 3
     every: 2s

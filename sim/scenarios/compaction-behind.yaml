@@ -6,4 +6,4 @@ think: 2ms
 objects: [register]
 objects_times: 200
 knobs: { shard_count: 2, segment_size: 262144, log_size_max: 6291456, padding: 28000, memory_bytes: 65536, pipelines: true }
-promises: { room: in-time }
+promises: { free_space: in-time }

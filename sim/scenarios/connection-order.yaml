@@ -4,4 +4,4 @@ lasts: 2s
 clients: 1
 think: 200ms
 objects: [register]
-knobs: { shard_count: 4, tallies: true, link: { latency_us: 2000 } }
+knobs: { shard_count: 4, counters: true, link: { latency_us: 2000 } }

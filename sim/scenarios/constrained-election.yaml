@@ -5,7 +5,7 @@ lasts: 12s
 clients: 5
 think: 5ms
 objects: [register, register, counter, text]
-promises: { silence_max: 2s, unled_max: 2s } # four election timeouts
+promises: { silence_max: 2s, leaderless_max: 2s } # four election timeouts
 faults:
   - at: 1s
     fault: { move-shard: { voters: [node-1, node-2, node-3, node-4, node-5] } }

@@ -13,4 +13,4 @@ faults:
   - at: 1.7s..2.3s
     times: 3
     every: 3s
-    fault: { kill: { node: node-1, death: process, down: 800ms } }
+    fault: { kill: { node: node-1, mode: process, down: 800ms } }

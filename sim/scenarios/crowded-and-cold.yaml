@@ -8,4 +8,4 @@ knobs: { cold_objects: 40, shard_count: 1, segment_size: 1048576, log_size_max: 
 promises: { lag_max: 3s }
 faults:
   - at: 2s
-    fault: { kill: { node: node-2, death: process, down: 3s } }
+    fault: { kill: { node: node-2, mode: process, down: 3s } }

@@ -8,4 +8,4 @@ knobs: { history: 0, shard_count: 2, segment_size: 262144, log_size_max: 1048576
 settings: { live_copies: 0 }
 faults:
   - at: 3s
-    fault: { kill: { node: node-2, death: process, down: 4s } }
+    fault: { kill: { node: node-2, mode: process, down: 4s } }

@@ -7,4 +7,4 @@ objects: [register, register, register, register, register, register, register, 
 knobs: { history: 0, shard_count: 2, segment_size: 262144, log_size_max: 10485760, memory_bytes: 65536, padding: 100000 }
 faults:
   - at: 3s
-    fault: { kill: { node: node-2, death: process, down: 4s } }
+    fault: { kill: { node: node-2, mode: process, down: 4s } }

@@ -12,8 +12,8 @@ faults:
   - at: 1s
     fault: { partition: { cut: { halves: [node-1] }, lasts: 1300ms } }
   - at: 2s
-    fault: { kill: { node: node-3, death: process, down: 3s } }
+    fault: { kill: { node: node-3, mode: process, down: 3s } }
   - at: 2s
-    fault: { kill: { node: node-2, death: process, down: 200ms } }
+    fault: { kill: { node: node-2, mode: process, down: 200ms } }
   - at: 2100ms
     fault: { rot: { node: node-2, rot: flip, sectors: 8 } }

@@ -7,10 +7,10 @@ objects: [journal, register, counter]
 knobs: { shard_count: 2, segment_size: 4194304 }
 faults:
   - at: 1s
-    fault: { kill: { node: node-3, death: process, down: 2200ms } }
+    fault: { kill: { node: node-3, mode: process, down: 2200ms } }
   - at: 3s
-    fault: { kill: { node: node-1, death: process, down: 3s } }
+    fault: { kill: { node: node-1, mode: process, down: 3s } }
   - at: 3s
-    fault: { kill: { node: node-2, death: process, down: 200ms } }
+    fault: { kill: { node: node-2, mode: process, down: 200ms } }
   - at: 3100ms
     fault: { rot: { node: node-2, rot: flip, sectors: 12 } }

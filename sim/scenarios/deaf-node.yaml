@@ -7,6 +7,6 @@ objects: [register, register, counter, text]
 promises: { silence_max: 2s }
 faults:
   - at: 2s..3s
-    fault: { partition: { cut: { deaf: node-1 }, lasts: 2s } }
+    fault: { partition: { cut: { inbound: node-1 }, lasts: 2s } }
   - at: 6s..7s
-    fault: { partition: { cut: { deaf: node-2 }, lasts: 2s } }
+    fault: { partition: { cut: { inbound: node-2 }, lasts: 2s } }

@@ -11,4 +11,4 @@ faults:
   - at: 5s
     fault: { drain: { node: node-1, lasts: 2s } }
   - at: 6s
-    fault: { kill: { node: node-2, death: process, down: 12s } }
+    fault: { kill: { node: node-2, mode: process, down: 12s } }

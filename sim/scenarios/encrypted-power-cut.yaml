@@ -9,4 +9,4 @@ faults:
   - at: 3s..4s
     fault: { kill-all: { tearing: prefix, down: 500ms } }
   - at: 7s..8s
-    fault: { kill-leader: { death: { power: shuffled }, down: 500ms } }
+    fault: { kill-leader: { mode: { power: shuffled }, down: 500ms } }

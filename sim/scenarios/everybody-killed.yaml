@@ -6,14 +6,14 @@ think: 5ms
 objects: [register, register, counter, text]
 faults:
   - at: 3s
-    fault: { kill: { node: node-1, death: process, down: 1s } }
+    fault: { kill: { node: node-1, mode: process, down: 1s } }
   - at: 3s
-    fault: { kill: { node: node-2, death: process, down: 1s } }
+    fault: { kill: { node: node-2, mode: process, down: 1s } }
   - at: 3s
-    fault: { kill: { node: node-3, death: process, down: 1s } }
+    fault: { kill: { node: node-3, mode: process, down: 1s } }
   - at: 7s
-    fault: { kill: { node: node-1, death: process, down: 1s } }
+    fault: { kill: { node: node-1, mode: process, down: 1s } }
   - at: 7s
-    fault: { kill: { node: node-2, death: process, down: 1s } }
+    fault: { kill: { node: node-2, mode: process, down: 1s } }
   - at: 7s
-    fault: { kill: { node: node-3, death: process, down: 1s } }
+    fault: { kill: { node: node-3, mode: process, down: 1s } }

@@ -8,4 +8,4 @@ workloads: [eviction, untouched-keys]
 knobs: { segment_size: 262144, log_size_max: 10485760 }
 faults:
   - at: 2s..3s
-    fault: { kill: { node: any, death: process, down: 500ms..3s } }
+    fault: { kill: { node: any, mode: process, down: 500ms..3s } }

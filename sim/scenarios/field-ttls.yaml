@@ -10,7 +10,7 @@ faults:
     times: 2
     every: 2s
     on: chunks/fields-purged
-    fault: { kill-leader: { death: process, down: 700ms } }
+    fault: { kill-leader: { mode: process, down: 700ms } }
   - at: 7s
     on: chunks/fields-purged
     fault: { isolate-leader: { lasts: 1s } }

@@ -14,4 +14,4 @@ faults:
     fault: { isolate-leader: { lasts: 1800ms } }
   - at: 14s
     on: leases/granted
-    fault: { kill-leader: { death: process, down: 700ms } }
+    fault: { kill-leader: { mode: process, down: 700ms } }

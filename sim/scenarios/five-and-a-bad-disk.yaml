@@ -10,7 +10,7 @@ faults:
   - at: 3s
     times: 3
     every: 3s
-    fault: { kill: { node: node-2, death: process, down: 200ms } }
+    fault: { kill: { node: node-2, mode: process, down: 200ms } }
   - at: 3100ms
     times: 3
     every: 3s
@@ -18,10 +18,10 @@ faults:
   - at: 2500ms..4s
     times: 4
     every: 3s
-    fault: { kill-leader: { death: { power: shuffled }, down: 300ms..2s } }
+    fault: { kill-leader: { mode: { power: shuffled }, down: 300ms..2s } }
   - at: 4s..6s
     times: 2
     every: 3s
     fault: { clock-jump: { node: any, by_ms: -10000 } }
   - at: 12s
-    fault: { flush-lies: { node: node-2, lasts: 50ms..1s, tearing: shuffled, down: 500ms } }
+    fault: { lost-flush: { node: node-2, lasts: 50ms..1s, tearing: shuffled, down: 500ms } }

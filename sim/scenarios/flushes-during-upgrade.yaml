@@ -4,7 +4,7 @@ lasts: 12s
 clients: 2
 think: 50ms
 objects: [register, counter]
-knobs: { shard_count: 2, flushes: true, whims: [node/key-by-key] }
+knobs: { shard_count: 2, flushes: true, buggify: [node/key-by-key] }
 settings: { cluster_version: 6 }
 faults:
   - at: 1s..2s
@@ -14,4 +14,4 @@ faults:
   - at: 7s..8s
     times: 2
     every: 2s
-    fault: { kill-leader: { death: process, down: 100ms..900ms } }
+    fault: { kill-leader: { mode: process, down: 100ms..900ms } }

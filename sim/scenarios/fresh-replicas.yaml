@@ -10,8 +10,8 @@ faults:
   - at: 1s..2s
     times: 2
     every: 5s
-    fault: { kill-leader: { death: process, down: 300ms..900ms } }
+    fault: { kill-leader: { mode: process, down: 300ms..900ms } }
   - at: 3s..4s
     times: 2
     every: 5s
-    fault: { partition: { cut: { deaf: any }, lasts: 500ms..1s } }
+    fault: { partition: { cut: { inbound: any }, lasts: 500ms..1s } }

@@ -9,4 +9,4 @@ faults:
   - at: 1s..2s
     fault: { partition: { cut: { halves: [node-1, node-2] }, lasts: 5s } }
   - at: 5s..8s
-    fault: { kill: { node: any, death: process, down: 500ms } }
+    fault: { kill: { node: any, mode: process, down: 500ms } }

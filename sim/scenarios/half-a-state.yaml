@@ -9,9 +9,9 @@ knobs:
   replica_staleness: 2s
   history: 0
   padding: 20000
-  whims: [node/nothing-kept, node/key-by-key]
+  buggify: [node/nothing-kept, node/key-by-key]
 faults:
   - at: 1s..1300ms
     times: 10
     every: 1s
-    fault: { partition: { cut: { deaf: any }, lasts: 300ms..800ms } }
+    fault: { partition: { cut: { inbound: any }, lasts: 300ms..800ms } }

@@ -5,7 +5,7 @@ clients: 5
 think: 5ms
 objects: [register, register, counter, text]
 knobs: { memory_bytes: 4096, padding: 6000, request_timeout: 3s, client_timeout: 4s }
-promises: { silence_max: 1500ms, unled_max: 1s }
+promises: { silence_max: 1500ms, leaderless_max: 1s }
 faults:
   - at: 1s
     fault: { transfer-leader: { to: node-1 } }

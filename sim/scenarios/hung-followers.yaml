@@ -11,7 +11,7 @@ knobs:
   memory_bytes: 8192
   client_timeout: 300ms
   request_timeout: 100ms
-  whims: [node/hasty-checkpoint]
+  buggify: [node/hasty-checkpoint]
 faults:
   - at: 700ms
     fault: { transfer-leader: { to: node-1 } }

@@ -9,4 +9,4 @@ faults:
   - at: 1s..1500ms
     times: 28
     every: 1s
-    fault: { kill-leader: { death: process, down: 300ms..500ms } }
+    fault: { kill-leader: { mode: process, down: 300ms..500ms } }

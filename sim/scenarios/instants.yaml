@@ -10,4 +10,4 @@ faults:
   - at: 4s..5s
     times: 2
     every: 1s
-    fault: { kill: { node: any, death: process, down: 100ms..700ms } }
+    fault: { kill: { node: any, mode: process, down: 100ms..700ms } }

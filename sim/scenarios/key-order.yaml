@@ -5,4 +5,4 @@ clients: 1
 think: 200ms
 objects: [register]
 workloads: [key-order]
-knobs: { shard_count: 4, pipelines: true, tallies: true, link: { latency_us: 2000 } }
+knobs: { shard_count: 4, pipelines: true, counters: true, link: { latency_us: 2000 } }

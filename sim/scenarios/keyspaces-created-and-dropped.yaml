@@ -9,7 +9,7 @@ faults:
   - at: 2s..3s
     times: 3
     every: 4s
-    fault: { kill: { node: any, death: { power: shuffled }, down: 50ms..1.5s } }
+    fault: { kill: { node: any, mode: { power: shuffled }, down: 50ms..1.5s } }
   - at: 4s..5s
     fault: { isolate-leader: { lasts: 1s..2s } }
   - at: 12s..12.5s

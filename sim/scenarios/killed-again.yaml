@@ -9,16 +9,16 @@ faults:
   - at: 2s..3s
     times: 4
     every: 4500ms
-    fault: { kill: { node: node-1, death: process, down: 1500ms } }
+    fault: { kill: { node: node-1, mode: process, down: 1500ms } }
   - at: 4s..5s
     times: 4
     every: 4500ms
-    fault: { kill: { node: node-1, death: process, down: 20ms } }
+    fault: { kill: { node: node-1, mode: process, down: 20ms } }
   - at: 4s..5s
     times: 4
     every: 4500ms
-    fault: { kill: { node: node-1, death: process, down: 20ms } }
+    fault: { kill: { node: node-1, mode: process, down: 20ms } }
   - at: 4s..6s
     times: 4
     every: 4500ms
-    fault: { kill: { node: node-1, death: process, down: 20ms } }
+    fault: { kill: { node: node-1, mode: process, down: 20ms } }

@@ -9,12 +9,12 @@ faults:
   - at: 1s..4s
     times: 2
     every: 4s
-    fault: { kill: { node: node-1, death: process, down: 100ms } }
+    fault: { kill: { node: node-1, mode: process, down: 100ms } }
   - at: 1s..4s
     times: 2
     every: 4s
-    fault: { kill: { node: node-2, death: process, down: 100ms } }
+    fault: { kill: { node: node-2, mode: process, down: 100ms } }
   - at: 1s..4s
     times: 2
     every: 4s
-    fault: { kill: { node: node-3, death: process, down: 100ms } }
+    fault: { kill: { node: node-3, mode: process, down: 100ms } }

@@ -9,4 +9,4 @@ faults:
   - at: 2s..3s
     times: 3
     every: 2500ms
-    fault: { kill: { node: any, death: process, down: 300ms, again: 1ms..30ms } }
+    fault: { kill: { node: any, mode: process, down: 300ms, again: 1ms..30ms } }

@@ -7,4 +7,4 @@ objects: [register, register, register, register]
 knobs: { padding: 400000, segment_size: 4194304 }
 faults:
   - at: 2s..3s
-    fault: { kill: { node: any, death: process, down: 300ms } }
+    fault: { kill: { node: any, mode: process, down: 300ms } }

@@ -4,7 +4,7 @@ lasts: 6s
 clients: 1
 think: 200ms
 objects: [register]
-knobs: { shard_count: 1, tallies: true, whims: [node/answer-lost, node/answer-late] }
+knobs: { shard_count: 1, counters: true, buggify: [node/answer-lost, node/answer-late] }
 faults:
   - at: 2s..4s
-    fault: { partition: { cut: { deaf: any }, lasts: 1010ms..1200ms } }
+    fault: { partition: { cut: { inbound: any }, lasts: 1010ms..1200ms } }

@@ -9,4 +9,4 @@ faults:
   - at: 2s..3s
     times: 3
     every: 3s
-    fault: { kill-leader: { death: { power: shuffled }, down: 300ms..900ms } }
+    fault: { kill-leader: { mode: { power: shuffled }, down: 300ms..900ms } }

@@ -9,4 +9,4 @@ faults:
   - at: 5s..6s
     times: 2
     every: 6s
-    fault: { kill: { node: any, death: process, down: 500ms } }
+    fault: { kill: { node: any, mode: process, down: 500ms } }

@@ -5,9 +5,9 @@ clients: 5
 think: 10ms
 objects: [register, register, counter]
 workloads: [long-work, primary-replica]
-promises: { unled_max: 2500ms }
+promises: { leaderless_max: 2500ms }
 faults:
   - at: 3s
     fault: { pause-leader: { lasts: 5s } }
   - at: 3600ms..4s
-    fault: { kill-leader: { death: process, down: 5s } }
+    fault: { kill-leader: { mode: process, down: 5s } }

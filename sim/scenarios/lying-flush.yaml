@@ -9,4 +9,4 @@ knobs: { client_timeout: 500ms }
 promises: { silence_max: 2s }
 faults:
   - at: 2s..3s
-    fault: { flush-lies: { node: node-3, lasts: 100ms, tearing: lose-all, down: 1s } }
+    fault: { lost-flush: { node: node-3, lasts: 100ms, tearing: lose-all, down: 1s } }

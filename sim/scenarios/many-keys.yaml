@@ -10,6 +10,6 @@ faults:
   - at: 3s..5s
     times: 3
     every: 3s
-    fault: { kill: { node: any, death: { power: shuffled }, down: 100ms..500ms } }
+    fault: { kill: { node: any, mode: { power: shuffled }, down: 100ms..500ms } }
   - at: 12s..13s
     fault: { kill-all: { tearing: shuffled, down: 200ms } }

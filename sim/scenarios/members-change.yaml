@@ -15,6 +15,6 @@ faults:
   - at: 2s..5s
     times: 2
     every: 4s
-    fault: { kill: { node: any, death: { power: shuffled }, down: 100ms..600ms } }
+    fault: { kill: { node: any, mode: { power: shuffled }, down: 100ms..600ms } }
   - at: 4s..8s
     fault: { isolate-leader: { lasts: 500ms..1500ms } }

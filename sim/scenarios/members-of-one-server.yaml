@@ -14,4 +14,4 @@ faults:
   - at: 1s..4s
     times: 2
     every: 4s
-    fault: { kill: { node: node-1, death: { power: shuffled }, down: 100ms..600ms } }
+    fault: { kill: { node: node-1, mode: { power: shuffled }, down: 100ms..600ms } }

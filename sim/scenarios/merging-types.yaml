@@ -9,4 +9,4 @@ faults:
   - at: 1s..1.5s
     fault: { partition: { cut: { halves: [any] }, lasts: 2s } }
   - at: 4s..5s
-    fault: { kill: { node: any, death: { power: shuffled }, down: 300ms } }
+    fault: { kill: { node: any, mode: { power: shuffled }, down: 300ms } }

@@ -7,8 +7,8 @@ objects: [register]
 workloads: [multi-master]
 faults:
   - at: 2.5s..3s
-    fault: { kill: { node: node-3, death: { power: shuffled }, down: 8.5s } }
+    fault: { kill: { node: node-3, mode: { power: shuffled }, down: 8.5s } }
   - at: 9s..9.5s
-    fault: { kill: { node: node-1, death: process, down: 200ms } }
+    fault: { kill: { node: node-1, mode: process, down: 200ms } }
   - at: 10s..10.5s
-    fault: { kill: { node: node-2, death: { power: lose-all }, down: 200ms } }
+    fault: { kill: { node: node-2, mode: { power: lose-all }, down: 200ms } }

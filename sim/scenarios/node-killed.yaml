@@ -9,4 +9,4 @@ faults:
   - at: 2s..3s
     times: 3
     every: 3s
-    fault: { kill: { node: any, death: process, down: 1s } }
+    fault: { kill: { node: any, mode: process, down: 1s } }

@@ -10,7 +10,7 @@ faults:
   - at: 2s..3s
     times: 2
     every: 4s
-    fault: { kill: { node: any, death: process, down: 2s } }
+    fault: { kill: { node: any, mode: process, down: 2s } }
   - at: 1s
     times: 8
     every: 1300ms

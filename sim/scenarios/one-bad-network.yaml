@@ -11,10 +11,10 @@ faults:
   - at: 1500ms
     fault: { reset: { left: node-1, right: node-2 } }
   - at: 2s
-    fault: { network: { weather: { latency_us: 1000, loss_ppm: 200000 }, lasts: 2s } }
+    fault: { network: { faults: { latency_us: 1000, loss_ppm: 200000 }, lasts: 2s } }
   - at: 4s
-    fault: { network: { weather: { latency_us: 3000, reset_ppm: 10000 }, lasts: 2s } }
+    fault: { network: { faults: { latency_us: 3000, reset_ppm: 10000 }, lasts: 2s } }
   - at: 8s
     fault: { partition: { cut: { pair: [node-1, node-2] }, lasts: 3s } }
   - at: 9500ms..10500ms
-    fault: { kill: { node: node-1, death: process, down: 500ms } }
+    fault: { kill: { node: node-1, mode: process, down: 500ms } }

@@ -11,12 +11,12 @@ faults:
     times: 5
     every: 1600ms
     on: primary-replica/reply-held
-    fault: { kill-leader: { death: process, down: 100ms..400ms } }
+    fault: { kill-leader: { mode: process, down: 100ms..400ms } }
   - at: 2300ms
     times: 5
     every: 1600ms
     on: primary-replica/commit-decided
-    fault: { kill-leader: { death: process, down: 100ms..400ms } }
+    fault: { kill-leader: { mode: process, down: 100ms..400ms } }
   - at: 10s
     times: 2
     every: 2s

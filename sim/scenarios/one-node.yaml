@@ -6,6 +6,6 @@ think: 5ms
 objects: [register, register, counter, text]
 faults:
   - at: 3s..4s
-    fault: { kill: { node: node-1, death: process, down: 300ms } }
+    fault: { kill: { node: node-1, mode: process, down: 300ms } }
   - at: 6s..7s
-    fault: { kill: { node: node-1, death: { power: shuffled }, down: 300ms } }
+    fault: { kill: { node: node-1, mode: { power: shuffled }, down: 300ms } }

@@ -9,7 +9,7 @@ settings: { members: 2 }
 knobs: { shard_count: 2, client_timeout: 10s, request_timeout: 1800ms }
 faults:
   - at: 3s..3500ms
-    fault: { kill-leader: { death: process, down: 500ms..2s } }
+    fault: { kill-leader: { mode: process, down: 500ms..2s } }
   - at: 9s
     fault: { pause-leader: { lasts: 500ms..2s } }
   - at: 15s

@@ -8,4 +8,4 @@ faults:
   - at: 1s..1200ms
     fault: { isolate-leader: { lasts: 1200ms } }
   - at: 3s..3200ms
-    fault: { kill-leader: { death: process, down: 800ms } }
+    fault: { kill-leader: { mode: process, down: 800ms } }

@@ -9,7 +9,7 @@ faults:
   - at: 2s..3s
     times: 2
     every: 6s
-    fault: { kill: { node: any, death: process, down: 50ms..1.5s } }
+    fault: { kill: { node: any, mode: process, down: 50ms..1.5s } }
   - at: 5s..6s
     fault: { pause: { node: any, lasts: 300ms..1.5s } }
   - at: 11s..12s

@@ -11,6 +11,6 @@ faults:
   - at: 6s
     fault: { partition: { cut: { halves: [node-2] }, lasts: 2s } }
   - at: 7900ms
-    fault: { kill: { node: node-1, death: process, down: 5s } }
+    fault: { kill: { node: node-1, mode: process, down: 5s } }
   - at: 14s
-    fault: { partition: { cut: { deaf: any }, lasts: 1.5s } }
+    fault: { partition: { cut: { inbound: any }, lasts: 1.5s } }

@@ -8,4 +8,4 @@ knobs: { shard_count: 2, cold_objects: 11, padding: 8000 }
 settings: { memory_pool_kib: 128 }
 faults:
   - at: 2s..3s
-    fault: { kill: { node: any, death: process, down: 300ms } }
+    fault: { kill: { node: any, mode: process, down: 300ms } }

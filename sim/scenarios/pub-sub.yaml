@@ -7,6 +7,6 @@ objects: [register]
 workloads: [pub-sub]
 faults:
   - at: 1s
-    fault: { network: { weather: { duplicate_ppm: 50000, corrupt_ppm: 1000 }, lasts: 3s } }
+    fault: { network: { faults: { duplicate_ppm: 50000, corrupt_ppm: 1000 }, lasts: 3s } }
   - at: 2s..3s
-    fault: { kill: { node: any, death: process, down: 500ms } }
+    fault: { kill: { node: any, mode: process, down: 500ms } }

@@ -13,16 +13,16 @@ faults:
   - at: 2s
     times: 3
     every: 2s
-    fault: { partition: { cut: { mute: any }, lasts: 700ms } }
+    fault: { partition: { cut: { outbound: any }, lasts: 700ms } }
   - at: 2.9s
     times: 3
     every: 2s
     fault: { kill-all: { tearing: keep-all, down: 50ms } }
   - at: 8s
-    fault: { kill: { node: node-3, death: process, down: 6.5s } }
+    fault: { kill: { node: node-3, mode: process, down: 6.5s } }
   - at: 8s
     fault: { disk-stall: { node: node-1, stall: 40ms, lasts: 6s } }
   - at: 9.5s
     times: 2
     every: 2.5s
-    fault: { kill: { node: node-2, death: process, down: 800ms } }
+    fault: { kill: { node: node-2, mode: process, down: 800ms } }

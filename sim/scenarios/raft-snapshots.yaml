@@ -8,7 +8,7 @@ workloads: [raft]
 knobs: { history: 0, retained: 8 }
 faults:
   - at: 1s
-    fault: { kill-leader: { death: process, down: 2s } }
+    fault: { kill-leader: { mode: process, down: 2s } }
   - at: 1s
     on: storage/snapshot-installed
-    fault: { kill: { node: any, death: process, down: 500ms } }
+    fault: { kill: { node: any, mode: process, down: 500ms } }

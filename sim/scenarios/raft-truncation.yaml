@@ -14,7 +14,7 @@ faults:
   - at: 2s
     times: 3
     every: 3.5s
-    fault: { partition: { cut: { mute: node-1 }, lasts: 1.2s } }
+    fault: { partition: { cut: { outbound: node-1 }, lasts: 1.2s } }
   - at: 2.2s
     times: 3
     every: 3.5s
@@ -22,4 +22,4 @@ faults:
   - at: 2.6s..2.9s
     times: 3
     every: 3.5s
-    fault: { kill: { node: node-1, death: process, down: 400ms } }
+    fault: { kill: { node: node-1, mode: process, down: 400ms } }

@@ -9,12 +9,12 @@ knobs:
   replica_staleness: 1s
   history: 0
   retained: 1
-  whims: [node/nothing-kept, node/key-by-key]
+  buggify: [node/nothing-kept, node/key-by-key]
 faults:
   - at: 2s
     times: 3
     every: 2s
-    fault: { partition: { cut: { deaf: node-3 }, lasts: 200ms } }
+    fault: { partition: { cut: { inbound: node-3 }, lasts: 200ms } }
   # The reset drops the messages that the partition delayed.
   - at: 2190ms
     times: 3

@@ -10,4 +10,4 @@ faults:
   - at: 2s..4s
     times: 2
     every: 3s
-    fault: { kill-leader: { death: process, down: 100ms..900ms } }
+    fault: { kill-leader: { mode: process, down: 100ms..900ms } }

@@ -10,4 +10,4 @@ faults:
   - at: 2s..3s
     times: 2
     every: 2s
-    fault: { kill: { node: any, death: process, down: 100ms..700ms } }
+    fault: { kill: { node: any, mode: process, down: 100ms..700ms } }

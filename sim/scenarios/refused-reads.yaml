@@ -4,4 +4,4 @@ lasts: 4s
 clients: 1
 think: 200ms
 objects: [register]
-knobs: { shard_count: 2, tallies: true, whims: [node/key-by-key] }
+knobs: { shard_count: 2, counters: true, buggify: [node/key-by-key] }

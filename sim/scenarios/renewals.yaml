@@ -9,4 +9,4 @@ faults:
   - at: 2s..3s
     times: 3
     every: 3s
-    fault: { kill-leader: { death: process, down: 100ms..900ms } }
+    fault: { kill-leader: { mode: process, down: 100ms..900ms } }

@@ -4,4 +4,4 @@ lasts: 3s
 clients: 1
 think: 200ms
 objects: [register]
-knobs: { shard_count: 1, tallies: true, replica_readers: 3, whims: [node/first-gives-up], link: { latency_us: 600 } }
+knobs: { shard_count: 1, counters: true, replica_readers: 3, buggify: [node/first-gives-up], link: { latency_us: 600 } }

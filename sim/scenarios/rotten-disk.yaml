@@ -11,4 +11,4 @@ faults:
     every: 1500ms
     fault: { rot: { node: node-2, rot: flip, sectors: 2 } }
   - at: 8s
-    fault: { kill: { node: node-2, death: process, down: 300ms } }
+    fault: { kill: { node: node-2, mode: process, down: 300ms } }

@@ -10,4 +10,4 @@ faults:
   - at: 1s..2s
     times: 2
     every: 2s
-    fault: { kill-leader: { death: process, down: 100ms..900ms } }
+    fault: { kill-leader: { mode: process, down: 100ms..900ms } }

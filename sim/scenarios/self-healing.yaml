@@ -9,6 +9,6 @@ faults:
   - at: 2s..3s
     fault: { partition: { cut: { halves: [node-2] }, lasts: 9s } }
   - at: 6s..9s
-    fault: { kill: { node: any, death: process, down: 500ms } }
+    fault: { kill: { node: any, mode: process, down: 500ms } }
   - at: 13s..15s
-    fault: { kill: { node: any, death: process, down: 1s } }
+    fault: { kill: { node: any, mode: process, down: 1s } }

@@ -4,13 +4,13 @@ lasts: 12s
 clients: 4
 think: 10ms
 objects: [register, register, register, register, counter, text]
-knobs: { history: 0, segment_size: 4194304, whims: [node/short-tail, node/sent-twice] }
+knobs: { history: 0, segment_size: 4194304, buggify: [node/short-tail, node/sent-twice] }
 faults:
   - at: 1s..1200ms
     times: 3
     every: 3s
-    fault: { kill: { node: node-2, death: process, down: 800ms } }
+    fault: { kill: { node: node-2, mode: process, down: 800ms } }
   - at: 2800ms..3200ms
     times: 3
     every: 3s
-    fault: { kill: { node: node-2, death: process, down: 10ms } }
+    fault: { kill: { node: node-2, mode: process, down: 10ms } }

@@ -4,9 +4,9 @@ lasts: 12s
 clients: 2
 think: 50ms
 objects: [register, counter]
-knobs: { shard_count: 2, flushes: true, whims: [node/shelve-all, engine/same-tags] }
+knobs: { shard_count: 2, flushes: true, buggify: [node/shelve-all, engine/same-tags] }
 faults:
   - at: 3s..4s
     times: 2
     every: 4s
-    fault: { kill-leader: { death: process, down: 100ms..900ms } }
+    fault: { kill-leader: { mode: process, down: 100ms..900ms } }

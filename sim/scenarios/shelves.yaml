@@ -5,12 +5,12 @@ clients: 5
 think: 10ms
 objects: [counter, text, register, register, register, register, register, register]
 objects_times: 2
-knobs: { shard_count: 2, padding: 3000, segment_size: 262144, log_size_max: 6291456, history: 8, retained: 8, replica_readers: 2, whims: [node/shelve-all] }
+knobs: { shard_count: 2, padding: 3000, segment_size: 262144, log_size_max: 6291456, history: 8, retained: 8, replica_readers: 2, buggify: [node/shelve-all] }
 faults:
   - at: 2s..3s
     times: 2
     every: 5s
-    fault: { kill: { node: any, death: process, down: 500ms..2s } }
+    fault: { kill: { node: any, mode: process, down: 500ms..2s } }
   - at: 1s..2s
     times: 4
     every: 2500ms

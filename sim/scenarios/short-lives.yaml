@@ -7,4 +7,4 @@ objects: [register]
 knobs: { timed_keys: 8 }
 faults:
   - at: 3s..4s
-    fault: { kill-leader: { death: process, down: 500ms } }
+    fault: { kill-leader: { mode: process, down: 500ms } }

@@ -6,4 +6,4 @@ think: 5ms
 objects: [register, register, counter, text]
 faults:
   - at: 1s..2s
-    fault: { network: { weather: { latency_us: 20000 }, lasts: 8s } }
+    fault: { network: { faults: { latency_us: 20000 }, lasts: 8s } }

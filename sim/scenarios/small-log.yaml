@@ -9,4 +9,4 @@ faults:
   - at: 3s..4s
     times: 2
     every: 4s
-    fault: { kill: { node: any, death: process, down: 500ms } }
+    fault: { kill: { node: any, mode: process, down: 500ms } }

@@ -12,7 +12,7 @@ faults:
   - at: 3s..4s
     times: 5
     every: 2s
-    fault: { kill: { node: any, death: process, down: 300ms } }
+    fault: { kill: { node: any, mode: process, down: 300ms } }
   - at: 5s..8s
     fault: { partition: { cut: { halves: [any] }, lasts: 1.5s } }
   - at: 9s..13s

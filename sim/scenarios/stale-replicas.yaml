@@ -10,7 +10,7 @@ faults:
   - at: 1s..2s
     times: 3
     every: 3s
-    fault: { partition: { cut: { deaf: any }, lasts: 1s..2s } }
+    fault: { partition: { cut: { inbound: any }, lasts: 1s..2s } }
   - at: 2s..3s
     times: 3
     every: 3s

@@ -5,7 +5,7 @@ clients: 32
 think: 40ms
 objects: [register]
 objects_times: 12
-knobs: { replica_readers: 16, whims: [node/shelve-all] }
+knobs: { replica_readers: 16, buggify: [node/shelve-all] }
 faults:
   - at: 1500ms
     fault: { disk-stall: { node: node-1, stall: 40ms, lasts: 8s } }

@@ -7,7 +7,7 @@ objects: [register, counter, counter, text]
 workloads: [zones, primary-replica]
 faults:
   - at: 3s..4s
-    fault: { kill-leader: { death: process, down: 1s } }
+    fault: { kill-leader: { mode: process, down: 1s } }
   - at: 5s
     fault: { drain: { node: any, lasts: 1s } }
   - at: 7s

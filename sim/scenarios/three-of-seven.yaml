@@ -9,8 +9,8 @@ faults:
   - at: 1s
     fault: { move-shard: { voters: [node-1, node-2, node-3, node-4, node-5, node-6, node-7] } }
   - at: 5s
-    fault: { kill: { node: node-6, death: process, down: 5s } }
+    fault: { kill: { node: node-6, mode: process, down: 5s } }
   - at: 5.5s
-    fault: { kill: { node: node-7, death: process, down: 4s } }
+    fault: { kill: { node: node-7, mode: process, down: 4s } }
   - at: 6s..7s
-    fault: { kill-leader: { death: process, down: 2s } }
+    fault: { kill-leader: { mode: process, down: 2s } }

@@ -4,7 +4,7 @@ lasts: 5s
 clients: 1
 think: 200ms
 objects: [register]
-knobs: { shard_count: 1, tallies: true, request_timeout: 3s, client_timeout: 4s }
+knobs: { shard_count: 1, counters: true, request_timeout: 3s, client_timeout: 4s }
 faults:
   - at: 1s..1200ms
     times: 3

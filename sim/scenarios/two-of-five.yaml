@@ -9,6 +9,6 @@ faults:
   - at: 500ms
     fault: { move-shard: { voters: [node-1, node-2, node-3, node-4, node-5] } }
   - at: 3s
-    fault: { kill: { node: node-5, death: process, down: 4s } }
+    fault: { kill: { node: node-5, mode: process, down: 4s } }
   - at: 4s..5s
-    fault: { kill-leader: { death: process, down: 2s } }
+    fault: { kill-leader: { mode: process, down: 2s } }

@@ -9,7 +9,7 @@ faults:
   - at: 1.5s..2s
     times: 2
     every: 6s
-    fault: { kill-leader: { death: process, down: 300ms..900ms } }
+    fault: { kill-leader: { mode: process, down: 300ms..900ms } }
   - at: 4s..4.5s
     fault: { isolate-leader: { lasts: 2.5s } }
   - at: 10s..10.5s

@@ -11,4 +11,4 @@ faults:
   - at: 1s..1200ms
     times: 12
     every: 700ms
-    fault: { kill-leader: { death: process, down: 200ms..300ms } }
+    fault: { kill-leader: { mode: process, down: 200ms..300ms } }

@@ -4,7 +4,7 @@ lasts: 6s
 clients: 8
 think: 1ms
 objects: [register, register, register, counter, counter, text]
-knobs: { history: 0, shard_count: 1, heartbeat_us: 100000, renewals: true, whims: [node/short-tail] }
+knobs: { history: 0, shard_count: 1, heartbeat_us: 100000, renewals: true, buggify: [node/short-tail] }
 promises: { silence_max: 2s, lag_max: 2s }
 faults:
   - at: 2s

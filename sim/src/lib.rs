@@ -14,7 +14,6 @@
 //! code that is tested in an ordinary build.
 
 pub mod checkers;
-mod compat;
 pub mod environment;
 pub mod random;
 pub mod reports;
@@ -22,6 +21,3 @@ pub mod scenarios;
 #[cfg(madsim)]
 pub mod simulation;
 pub mod workloads;
-
-#[allow(deprecated, reason = "keeps the released module paths working")]
-pub use self::compat::modules::*;

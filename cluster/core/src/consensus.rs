@@ -9,8 +9,6 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-pub use crate::compat::consensus::*;
-
 /// A duration, or a reading of this node's monotonic clock, in microseconds. The clock's origin is
 /// arbitrary.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]

@@ -15,13 +15,9 @@ pub mod raft;
 pub mod replica;
 
 pub mod ascending;
-mod compat;
 #[doc(hidden)]
 pub mod planted;
 #[doc(hidden)]
 pub mod probes;
 #[doc(hidden)]
 pub mod scramble;
-
-#[doc(hidden)]
-pub use self::compat::bugs;

@@ -35,8 +35,6 @@ use self::saved::Restored;
 pub use self::saved::SavedCopies;
 use self::streams::Streams;
 pub use self::streams::{Ack, Batch};
-#[doc(hidden)]
-pub use crate::compat::primary_replica_bugs as bugs;
 use crate::consensus::{Micros, ReplicaId};
 use crate::paxos::timing::Timing;
 use crate::placement::PlacementMap;

@@ -11,8 +11,6 @@
 //! the entry that it replaces. Recovery must apply the same rule. No separate write is needed, so a
 //! crash cannot separate the two.
 
-pub use crate::compat::raft::bugs;
-
 use crate::consensus::{Ballot, LogIndex, ReplicaId};
 
 /// The terms of the entries to which an input or a message refers.

@@ -10,8 +10,7 @@ mod common;
 use std::any::Any;
 use std::panic::catch_unwind;
 
-use evenkeel_core::bugs::{Bug, plant};
-use evenkeel_core::raft::bugs::{self as raft_bugs, RaftBug};
+use evenkeel_core::planted::PlantedBug;
 use evenkeel_core::replica::Algorithm;
 
 use crate::common::{harness, simulation};
@@ -25,16 +24,13 @@ const SEEDS: u64 = 3_000;
 fn every_planted_bug_is_detected() {
     std::panic::set_hook(Box::new(|_| ())); // Hundreds of panics are expected.
     let mut detected = Vec::new();
-    for &bug in Bug::ALL {
-        plant(Some(bug));
-        detected.push((bug.name(), detect(Algorithm::Paxos)));
+    for (algorithm, bugs) in bugs_by_algorithm() {
+        for &(bug, name) in bugs {
+            bug.set_planted(true);
+            detected.push((name, detect(algorithm)));
+            bug.set_planted(false);
+        }
     }
-    plant(None);
-    for &(bug, name) in RaftBug::ALL {
-        raft_bugs::plant(Some(bug));
-        detected.push((name, detect(Algorithm::Raft)));
-    }
-    raft_bugs::plant(None);
     drop(std::panic::take_hook());
     for (bug, how) in &detected {
         println!("{bug}: {}", how.as_deref().unwrap_or("NOT DETECTED"));
@@ -43,6 +39,18 @@ fn every_planted_bug_is_detected() {
     let undetected: Vec<&str> =
         detected.iter().filter(|(_, how)| how.is_none()).map(|(bug, _)| *bug).collect();
     assert!(undetected.is_empty(), "undetected bugs: {undetected:?}");
+}
+
+fn bugs_by_algorithm() -> [(Algorithm, &'static [(PlantedBug, &'static str)]); 2] {
+    use PlantedBug::{
+        ChangeBeforeOwnCommit, EarlierTermCounted, PromiseBeforeFlush, TruncatedSuffixReturns,
+    };
+    let between =
+        |first: PlantedBug, last: PlantedBug| &PlantedBug::ALL[first as usize..=last as usize];
+    [
+        (Algorithm::Paxos, between(PromiseBeforeFlush, ChangeBeforeOwnCommit)),
+        (Algorithm::Raft, between(EarlierTermCounted, TruncatedSuffixReturns)),
+    ]
 }
 
 fn detect(algorithm: Algorithm) -> Option<String> {

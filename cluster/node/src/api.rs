@@ -19,7 +19,6 @@ pub use self::multi_master::{
 };
 pub use self::rebalancer::{RebalancerChange, RebalancerState, RebalancerStatus, Rebalancing};
 pub use self::transactions::TransactionStatus;
-pub use crate::compat::api::*;
 pub use crate::diagnostics::conditions::{Condition, ConditionKind, ReportedCondition};
 #[doc(hidden)]
 pub use crate::diagnostics::counters::LeaseCounters;

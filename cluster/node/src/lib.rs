@@ -43,7 +43,6 @@ pub mod api;
 mod cache;
 mod cluster;
 pub mod command;
-mod compat;
 pub mod config;
 mod context;
 mod diagnostics;
@@ -80,9 +79,6 @@ mod types;
 mod warm_restart;
 mod work_memory;
 
-#[doc(hidden)]
-pub use self::compat::bugs;
-pub use self::compat::root::*;
 #[doc(hidden)]
 pub use self::diagnostics::tables;
 pub use self::diagnostics::{buggify, observe};

@@ -17,7 +17,6 @@ pub use crate::backend::{Task, clock, net, process, random_u64, sleep, spawn, yi
 #[doc(hidden)]
 pub use crate::backend::{io_threads, watchdog};
 pub use crate::combinators::{Either, Elapsed, either, next_tick, timeout};
-pub use crate::compat::*;
 pub use crate::deadlines::Deadlines;
 pub use crate::digest::digest;
 
@@ -39,7 +38,6 @@ pub const IO_THREAD_PREFIX: &str = "client-io-";
 pub const MEMBER_THREAD_PREFIX: &str = "member-";
 
 mod combinators;
-mod compat;
 mod deadlines;
 mod digest;
 #[doc(hidden)]

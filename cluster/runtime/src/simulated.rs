@@ -29,7 +29,6 @@ pub use self::nodes::{
 };
 pub use self::run::{Run, run, run_keeping, seed};
 pub use self::timers::{now_ns, schedule, sleep_true};
-pub use crate::compat::simulated::*;
 
 pub(crate) mod backend;
 pub mod bugs;

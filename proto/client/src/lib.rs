@@ -20,7 +20,6 @@ pub mod blocking;
 mod client;
 pub mod cluster;
 mod codec;
-mod compat;
 mod error;
 mod fill;
 mod identity;

@@ -14,7 +14,6 @@ use evenkeel_wire::backup::Keyspace;
 use evenkeel_wire::reply::Reply;
 
 use crate::client::{Client, Options};
-pub use crate::compat::snapshot::*;
 use crate::error::ClientError;
 use crate::identity::{ClusterIdentity, another_cluster};
 use crate::security::{Denial, Security};

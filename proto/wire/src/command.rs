@@ -25,8 +25,6 @@ pub use error::CommandError;
 pub use owned::OwnedCommand;
 pub use parse::{parse, parse_as, recognise};
 
-pub use crate::compat::command::*;
-
 /// A parsed client command.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Command<'a> {

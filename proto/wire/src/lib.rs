@@ -11,7 +11,6 @@ extern crate std;
 pub mod arguments;
 pub mod backup;
 pub mod command;
-mod compat;
 pub mod error;
 pub mod glob;
 pub mod limits;

@@ -24,8 +24,6 @@ mod lookahead;
 
 pub use lookahead::peek_keys;
 
-pub use crate::compat::resp::*;
-
 /// Limits on the size of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {

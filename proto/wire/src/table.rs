@@ -24,8 +24,6 @@ pub use replies::{Specs, categories, command_reply, help};
 pub use rows::COMMANDS;
 pub use spec::Spec;
 
-pub use crate::compat::table::*;
-
 /// An entry in the command table.
 #[derive(Debug, Clone, Copy)]
 pub struct CommandInfo {

@@ -176,9 +176,10 @@ impl World {
         }
     }
 
-    /// Checks `Guarantees::unled_max`, if set.
+    /// Checks `Guarantees::leaderless_max`, if set.
     fn check_leaders(&self) {
-        let guarantee = self.plan.written.as_ref().and_then(|written| written.promises.unled_max);
+        let guarantee =
+            self.plan.written.as_ref().and_then(|written| written.promises.leaderless_max);
         let Some(max) = guarantee else { return };
         let led_ns = &mut self.monitor.borrow_mut().led_ns;
         let now_ns = simulated::now_ns();
@@ -201,9 +202,9 @@ impl World {
         }
     }
 
-    /// Checks `Guarantees::room`, if set.
+    /// Checks `Guarantees::free_space`, if set.
     fn check_free_space(&self) {
-        let guarantee = self.plan.written.as_ref().and_then(|written| written.promises.room);
+        let guarantee = self.plan.written.as_ref().and_then(|written| written.promises.free_space);
         let Some(guarantee) = guarantee else { return };
         for (index, host) in self.hosts.iter().enumerate() {
             let Some(node) = host.node.borrow().upgrade() else { continue };

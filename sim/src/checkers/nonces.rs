@@ -7,7 +7,7 @@
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 
-use evenkeel_engine::keys::WITNESS;
+use evenkeel_engine::keys::NONCE_OBSERVER;
 
 use crate::simulation::world;
 
@@ -17,7 +17,7 @@ thread_local! {
 
 /// Checks every later encryption against all earlier ones.
 pub(crate) fn install() {
-    WITNESS.get_or_init(|| record_nonce);
+    NONCE_OBSERVER.get_or_init(|| record_nonce);
 }
 
 fn record_nonce(pair: u128) {

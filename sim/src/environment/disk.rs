@@ -160,7 +160,7 @@ impl Drive {
             Kind::RotZero,
             Kind::WriteMisdirected,
             Kind::WriteLost,
-            Kind::FlushLies,
+            Kind::LostFlush,
         ];
         wrong.iter().all(|kind| !self.0.borrow().triggered.contains_key(kind))
     }
@@ -418,7 +418,7 @@ impl State {
             self.record_effect(Kind::ReadFlip);
             self.count("flipped read", None, true, Duration::ZERO);
         }
-        if self.fault_random.chance_ppm(self.faults.reads_astray_ppm) {
+        if self.fault_random.chance_ppm(self.faults.reads_misdirected_ppm) {
             let (kind, wrong_block) = match self.image.earlier_block(*area, *offset) {
                 // No reader could detect a stale block at a position that is overwritten in place.
                 Some(earlier) if !self.allows_overwrite && self.fault_random.coin() => {

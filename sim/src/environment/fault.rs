@@ -109,11 +109,9 @@ pub enum PartitionKind {
     /// The listed nodes are separated from all others.
     Halves(Vec<NodeIndex>),
     /// Outbound partition: the node's messages are lost, but it still receives.
-    #[serde(alias = "outbound")]
-    Mute(NodeIndex),
+    Outbound(NodeIndex),
     /// Inbound partition: messages to the node are lost, but it can still send.
-    #[serde(alias = "inbound")]
-    Deaf(NodeIndex),
+    Inbound(NodeIndex),
     /// Only the links to and from this node work.
     Bridge(NodeIndex),
     /// The link between these two nodes is down in both directions.
@@ -129,8 +127,8 @@ impl PartitionKind {
         let is_blocked = |&(from, to): &(usize, usize)| match self {
             _ if from == to => false,
             PartitionKind::Halves(side) => side.contains(&from) != side.contains(&to),
-            PartitionKind::Mute(node) => from == *node,
-            PartitionKind::Deaf(node) => to == *node,
+            PartitionKind::Outbound(node) => from == *node,
+            PartitionKind::Inbound(node) => to == *node,
             PartitionKind::Bridge(node) => from != *node && to != *node,
             PartitionKind::Pair(left, right) => {
                 [(*left, *right), (*right, *left)].contains(&(from, to))
@@ -144,8 +142,8 @@ impl PartitionKind {
     pub fn kind(&self) -> Kind {
         match self {
             PartitionKind::Halves(_) => Kind::Partition,
-            PartitionKind::Mute(_) => Kind::Mute,
-            PartitionKind::Deaf(_) => Kind::Deaf,
+            PartitionKind::Outbound(_) => Kind::Outbound,
+            PartitionKind::Inbound(_) => Kind::Inbound,
             PartitionKind::Bridge(_) => Kind::Bridge,
             PartitionKind::Pair(..) => Kind::Pair,
             PartitionKind::Ring => Kind::Ring,
@@ -159,19 +157,9 @@ impl PartitionKind {
 pub enum Fault {
     /// Kills a node and restarts it after `down`. If `again` is set, the node loses power that long
     /// after the restart, which tests a crash during recovery.
-    Kill {
-        node: NodeIndex,
-        #[serde(alias = "mode")]
-        death: KillMode,
-        down: Duration,
-        again: Option<Duration>,
-    },
+    Kill { node: NodeIndex, mode: KillMode, down: Duration, again: Option<Duration> },
     /// Kills the leader of the first shard.
-    KillLeader {
-        #[serde(alias = "mode")]
-        death: KillMode,
-        down: Duration,
-    },
+    KillLeader { mode: KillMode, down: Duration },
     /// All nodes lose power at once.
     KillAll { tearing: Tearing, down: Duration },
     /// Pauses a node, like SIGSTOP; its clocks keep running.
@@ -183,13 +171,7 @@ pub enum Fault {
     /// Shuts the leader of the first shard down gracefully and restarts it.
     TerminateLeader { down: Duration },
     /// A fault script: several steps in an order that random faults rarely produce.
-    #[serde(alias = "script")]
-    Series {
-        #[serde(alias = "script")]
-        series: FaultScript,
-        step: Duration,
-        lasts: Duration,
-    },
+    Script { script: FaultScript, step: Duration, lasts: Duration },
     /// Restarts a node with an empty disk.
     Wipe { node: NodeIndex, down: Duration },
     /// Partitions the network.
@@ -201,11 +183,7 @@ pub enum Fault {
     /// Isolates the leader of the first shard from its peers, but not from its clients.
     IsolateLeader { lasts: Duration },
     /// Applies a fault profile to every link.
-    Network {
-        #[serde(alias = "faults")]
-        weather: LinkFaults,
-        lasts: Duration,
-    },
+    Network { faults: LinkFaults, lasts: Duration },
     /// Resets every connection between two nodes.
     Reset { left: NodeIndex, right: NodeIndex },
     /// Steps the wall clock by this many milliseconds.
@@ -222,20 +200,12 @@ pub enum Fault {
     /// result.
     DiskErrors { node: NodeIndex, read_ppm: u32, write_ppm: u32, flush_ppm: u32, lasts: Duration },
     /// Makes reads return a flipped bit (`flips_ppm`) or a misdirected or stale block
-    /// (`astray_ppm`). The stored data stays intact.
-    #[serde(alias = "bad-reads")]
-    DiskLies {
-        node: NodeIndex,
-        flips_ppm: u32,
-        #[serde(alias = "misdirected_ppm")]
-        astray_ppm: u32,
-        lasts: Duration,
-    },
+    /// (`misdirected_ppm`). The stored data stays intact.
+    BadReads { node: NodeIndex, flips_ppm: u32, misdirected_ppm: u32, lasts: Duration },
     /// Lost flushes: flushes are acknowledged but not performed, and after `lasts` the machine
     /// loses power. The data is lost only if the other nodes no longer depend on it by the end of
     /// `down` or soon after.
-    #[serde(alias = "lost-flush")]
-    FlushLies { node: NodeIndex, lasts: Duration, tearing: Tearing, down: Duration },
+    LostFlush { node: NodeIndex, lasts: Duration, tearing: Tearing, down: Duration },
     /// Makes the creation of new areas fail.
     DiskFull { node: NodeIndex, lasts: Duration },
     /// The operator transfers leadership of the first shard to this node, or to any node.
@@ -274,9 +244,9 @@ impl Fault {
     /// effects of a power loss are counted where it is injected.
     pub fn kinds(&self, baseline: &LinkFaults) -> Vec<Kind> {
         match self {
-            Fault::Kill { death, again, .. } => {
+            Fault::Kill { mode, again, .. } => {
                 let recovery = again.map(|_| Kind::CrashInRecovery);
-                let kill = (*death == KillMode::Process).then_some(Kind::Kill);
+                let kill = (*mode == KillMode::Process).then_some(Kind::Kill);
                 kill.into_iter().chain(recovery).collect()
             }
             Fault::KillLeader { .. } => vec![Kind::KillLeader],
@@ -285,13 +255,13 @@ impl Fault {
             Fault::PauseLeader { .. } => vec![Kind::PauseLeader],
             Fault::Terminate { .. } => vec![Kind::Terminate],
             Fault::TerminateLeader { .. } => vec![Kind::TerminateLeader],
-            Fault::Series { series: script, .. } => vec![script.kind()],
+            Fault::Script { script, .. } => vec![script.kind()],
             Fault::Wipe { .. } => vec![Kind::Wipe],
             Fault::Partition { cut, .. } => vec![cut.kind()],
             Fault::Swizzle { .. } => vec![Kind::Swizzle],
             Fault::SlowLink { .. } => vec![Kind::SlowLink],
             Fault::IsolateLeader { .. } => vec![Kind::IsolateLeader],
-            Fault::Network { weather: faults, .. } => faults.kinds(baseline),
+            Fault::Network { faults, .. } => faults.kinds(baseline),
             Fault::Reset { .. } => vec![Kind::Reset],
             Fault::TransferLeader { .. } => vec![Kind::TransferLeader],
             Fault::MoveShard { .. } => vec![Kind::MoveVoters],
@@ -336,16 +306,16 @@ impl Fault {
                 (Kind::WriteError, write_ppm > 0),
                 (Kind::FlushError, flush_ppm > 0),
             ]),
-            Fault::DiskLies { flips_ppm, astray_ppm, .. } => {
+            Fault::BadReads { flips_ppm, misdirected_ppm, .. } => {
                 let flips = flips_ppm > 0;
-                let misdirected = astray_ppm > 0;
+                let misdirected = misdirected_ppm > 0;
                 some(&[
                     (Kind::ReadFlip, flips),
                     (Kind::ReadMisdirected, misdirected),
                     (Kind::ReadStale, misdirected),
                 ])
             }
-            Fault::FlushLies { .. } => vec![Kind::FlushLies],
+            Fault::LostFlush { .. } => vec![Kind::LostFlush],
             Fault::DiskFull { .. } => vec![Kind::DiskFull],
             Fault::Rot { rot, .. } => vec![rot.kind()],
             _ => Vec::new(),
@@ -355,8 +325,8 @@ impl Fault {
     /// Returns the name of the fault's family, for statistics.
     pub fn family(&self) -> &'static str {
         match self {
-            Fault::Kill { death: KillMode::Process, again: None, .. } => "kill",
-            Fault::Kill { death: KillMode::Power(_), again: None, .. } => "power-cut",
+            Fault::Kill { mode: KillMode::Process, again: None, .. } => "kill",
+            Fault::Kill { mode: KillMode::Power(_), again: None, .. } => "power-cut",
             Fault::Kill { again: Some(_), .. } => "crash-in-recovery",
             Fault::KillLeader { .. } => "kill-leader",
             Fault::KillAll { .. } => "kill-all",
@@ -364,12 +334,13 @@ impl Fault {
             Fault::PauseLeader { .. } => "pause-leader",
             Fault::Terminate { .. } => "terminate",
             Fault::TerminateLeader { .. } => "terminate-leader",
-            Fault::Series { series: script, .. } => script.name(),
+            Fault::Script { script, .. } => script.name(),
             Fault::Wipe { .. } => "wipe",
             Fault::Partition { cut: PartitionKind::Halves(_), .. } => "partition",
-            Fault::Partition { cut: PartitionKind::Mute(_) | PartitionKind::Deaf(_), .. } => {
-                "one-way"
-            }
+            Fault::Partition {
+                cut: PartitionKind::Outbound(_) | PartitionKind::Inbound(_),
+                ..
+            } => "one-way",
             Fault::Partition { cut: PartitionKind::Bridge(_), .. } => "bridge",
             Fault::Partition { cut: PartitionKind::Pair(..), .. } => "pair",
             Fault::Partition { cut: PartitionKind::Ring, .. } => "ring",
@@ -384,8 +355,8 @@ impl Fault {
             Fault::DiskSlow { .. } => "disk-slow",
             Fault::DiskStall { .. } => "disk-stall",
             Fault::DiskErrors { .. } => "disk-errors",
-            Fault::DiskLies { .. } => "disk-lies",
-            Fault::FlushLies { .. } => "flush-lies",
+            Fault::BadReads { .. } => "bad-reads",
+            Fault::LostFlush { .. } => "lost-flush",
             Fault::DiskFull { .. } => "disk-full",
             Fault::TransferLeader { .. } => "transfer-leader",
             Fault::MoveShard { .. } => "move-voters",
@@ -440,10 +411,12 @@ impl fmt::Display for PartitionKind {
                 let names: Vec<String> = side.iter().map(|&node| node_name(node)).collect();
                 write!(formatter, "partition {} from the other nodes", names.join(", "))
             }
-            PartitionKind::Mute(node) => {
+            PartitionKind::Outbound(node) => {
                 write!(formatter, "drop messages from {}", node_name(*node))
             }
-            PartitionKind::Deaf(node) => write!(formatter, "drop messages to {}", node_name(*node)),
+            PartitionKind::Inbound(node) => {
+                write!(formatter, "drop messages to {}", node_name(*node))
+            }
             PartitionKind::Bridge(node) => {
                 write!(formatter, "block all links except those of {}", node_name(*node))
             }
@@ -465,12 +438,12 @@ impl fmt::Display for PartitionKind {
 impl fmt::Display for Fault {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Fault::Kill { node, death, down, again } => {
-                write!(formatter, "{death} of {}, down for {down:?}", node_name(*node))?;
+            Fault::Kill { node, mode, down, again } => {
+                write!(formatter, "{mode} of {}, down for {down:?}", node_name(*node))?;
                 again.map_or(Ok(()), |after| write!(formatter, ", again {after:?} after its start"))
             }
-            Fault::KillLeader { death, down } => {
-                write!(formatter, "{death} of the leader, down for {down:?}")
+            Fault::KillLeader { mode, down } => {
+                write!(formatter, "{mode} of the leader, down for {down:?}")
             }
             Fault::KillAll { tearing, down } => {
                 write!(formatter, "power loss of all nodes ({tearing:?}), down for {down:?}")
@@ -489,7 +462,7 @@ impl fmt::Display for Fault {
             Fault::IsolateLeader { lasts } => {
                 write!(formatter, "isolate the leader from its peers for {lasts:?}")
             }
-            Fault::Network { weather: faults, lasts } => {
+            Fault::Network { faults, lasts } => {
                 let fields = serde_json::to_value(faults).unwrap_or_default();
                 let fields = fields.as_object().into_iter().flatten().filter(|(_, it)| **it != 0);
                 let fields = Vec::from_iter(fields.map(|(name, value)| format!("{name} {value}")));
@@ -512,7 +485,7 @@ impl Fault {
             Fault::TerminateLeader { down } => {
                 write!(formatter, "SIGTERM to the leader, down for {down:?}")
             }
-            Fault::Series { series: script, step, lasts } => {
+            Fault::Script { script, step, lasts } => {
                 write!(formatter, "{} with steps of {step:?}, for {lasts:?}", script.name())
             }
             Fault::ClockJump { node, by_ms } => {
@@ -536,10 +509,10 @@ impl Fault {
                  {flush_ppm} flushes)",
                 node_name(*node)
             ),
-            Fault::DiskLies { node, flips_ppm, astray_ppm, lasts } => write!(
+            Fault::BadReads { node, flips_ppm, misdirected_ppm, lasts } => write!(
                 formatter,
                 "disk of {} returns bad reads for {lasts:?} (ppm: {flips_ppm} bit flips, \
-                 {astray_ppm} wrong blocks)",
+                 {misdirected_ppm} wrong blocks)",
                 node_name(*node)
             ),
             Fault::Swizzle { order, lasts } => {
@@ -598,7 +571,7 @@ impl Fault {
                 };
                 write!(formatter, "DNS servers {what} {target}, for {lasts:?}")
             }
-            Fault::FlushLies { node, lasts, tearing, down } => write!(
+            Fault::LostFlush { node, lasts, tearing, down } => write!(
                 formatter,
                 "disk of {} ignores flushes for {lasts:?}, then {}, down for {down:?}",
                 node_name(*node),

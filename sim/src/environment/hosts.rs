@@ -424,7 +424,7 @@ async fn handle_exits(world: Rc<World>) {
         }
         let host = &world.hosts[index];
         let breaks_reads = |planned: &Planned| {
-            matches!(planned.fault, Fault::DiskErrors { .. } | Fault::DiskLies { .. })
+            matches!(planned.fault, Fault::DiskErrors { .. } | Fault::BadReads { .. })
         };
         let is_intact = !host.is_damaged.get() && !world.plan.faults.iter().any(breaks_reads);
         let is_unreadable = matches!(
@@ -484,7 +484,7 @@ pub(crate) fn fills_a_disk(world: &World) -> bool {
     world.plan.faults.iter().any(|Planned { fault, .. }| {
         matches!(
             fault,
-            Fault::DiskFull { .. } | Fault::Series { series: FaultScript::StaleWitness, .. }
+            Fault::DiskFull { .. } | Fault::Script { script: FaultScript::StaleWitness, .. }
         )
     })
 }

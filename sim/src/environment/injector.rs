@@ -98,23 +98,23 @@ async fn inject(world: &Rc<World>, fault: Fault) {
     probes::record_pairs(world, &fault);
     world.record_injected(&fault.kinds(&world.plan.knobs.link));
     match fault {
-        Fault::Kill { node, death, down, again } => {
-            let was_running = kill(world, node, death, down);
-            if death == KillMode::Process {
+        Fault::Kill { node, mode, down, again } => {
+            let was_running = kill(world, node, mode, down);
+            if mode == KillMode::Process {
                 world.record_effect(Kind::Kill, u64::from(was_running));
             }
             if let Some(after) = again {
                 crash_in_recovery(world, node, after).await;
             }
         }
-        Fault::KillLeader { death, down } => {
-            let was_running = kill(world, world.leader(), death, down);
+        Fault::KillLeader { mode, down } => {
+            let was_running = kill(world, world.leader(), mode, down);
             world.record_effect(Kind::KillLeader, u64::from(was_running));
         }
         Fault::KillAll { tearing, down } => {
-            let death = KillMode::Power(tearing);
+            let mode = KillMode::Power(tearing);
             let nodes = 0..world.hosts.len();
-            let was_running = nodes.filter(|&node| kill(world, node, death, down)).count();
+            let was_running = nodes.filter(|&node| kill(world, node, mode, down)).count();
             world.record_effect(Kind::KillAll, u64::from(was_running > 1));
         }
         Fault::Pause { node, lasts } => pause(world, node, lasts, Kind::Pause).await,
@@ -131,7 +131,7 @@ async fn inject(world: &Rc<World>, fault: Fault) {
             world.record_effect(Kind::Wipe, u64::from(size > 0));
             replace_disk(world, node);
         }
-        Fault::Series { series: script, step, lasts } => {
+        Fault::Script { script, step, lasts } => {
             let took_effect = scripts::run(world, script, step, lasts).await;
             world.record_effect(script.kind(), u64::from(took_effect));
         }
@@ -168,7 +168,7 @@ async fn inject_network(world: &Rc<World>, fault: Fault) {
             drop(slow);
             world.record_effect(Kind::SlowLink, network::sent(from, to) - before);
         }
-        Fault::Network { weather: faults, lasts } => bad_network(world, &faults, lasts).await,
+        Fault::Network { faults, lasts } => bad_network(world, &faults, lasts).await,
         Fault::Reset { left, right } => {
             let count = network::reset(world.id(left), world.id(right));
             world.record_effect(Kind::Reset, count as u64);
@@ -226,10 +226,10 @@ async fn inject_disk(world: &Rc<World>, fault: Fault) {
             .await;
             world.record_effect(Kind::DiskSlow, ended() - before);
         }
-        Fault::DiskLies { node, flips_ppm, astray_ppm, lasts } => {
+        Fault::BadReads { node, flips_ppm, misdirected_ppm, lasts } => {
             with_disk(world, node, lasts, move |faults| {
                 faults.read_flips_ppm = flips_ppm;
-                faults.reads_astray_ppm = astray_ppm;
+                faults.reads_misdirected_ppm = misdirected_ppm;
             })
             .await;
         }
@@ -244,7 +244,7 @@ async fn inject_disk(world: &Rc<World>, fault: Fault) {
             })
             .await;
         }
-        Fault::FlushLies { node, lasts, tearing, down } => {
+        Fault::LostFlush { node, lasts, tearing, down } => {
             lost_flush::inject(world, node, lasts, tearing, down).await;
         }
         Fault::DiskFull { node, lasts } => {
@@ -265,10 +265,10 @@ async fn inject_disk(world: &Rc<World>, fault: Fault) {
 
 /// Kills a node and returns whether it was running. The drive must decide which writes survive
 /// before the node's destructors run.
-pub(crate) fn kill(world: &World, node: NodeIndex, death: KillMode, down: Duration) -> bool {
+pub(crate) fn kill(world: &World, node: NodeIndex, mode: KillMode, down: Duration) -> bool {
     let was_running = simulated::is_running(world.id(node));
     world.record_injected(&[Kind::HalfOpen, Kind::ConnectHangs]);
-    let how = match death {
+    let how = match mode {
         KillMode::Process => Kill::Process,
         KillMode::Power(tearing) => {
             let stats = world.cut_power(node, tearing);

@@ -30,7 +30,7 @@ const POLL_COUNT_MAX: u32 = 300;
 /// node while others fence it.
 const OPERATOR_DELAYS: [Duration; 2] = [Duration::from_millis(100), Duration::from_secs(2)];
 
-/// Injects `Fault::FlushLies`.
+/// Injects `Fault::LostFlush`.
 pub(crate) async fn inject(
     world: &Rc<World>,
     node: NodeIndex,

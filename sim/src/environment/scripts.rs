@@ -42,7 +42,7 @@ pub(crate) async fn run(
         FaultScript::LeaseTrap => lease_trap(world, &roles, step, lasts).await,
         FaultScript::LeaderChurn => leader_churn(world, step, lasts).await,
         FaultScript::DeafLeader => {
-            block_for(world, blocked(world, &PartitionKind::Deaf(roles.leader)), lasts).await > 0
+            block_for(world, blocked(world, &PartitionKind::Inbound(roles.leader)), lasts).await > 0
         }
         FaultScript::PowerStorm => power_storm(world, roles.leader, step, lasts).await,
         FaultScript::LateAnswers => late_answers(world, &roles, step, lasts).await,

@@ -4,7 +4,7 @@
 //!
 //! ```text
 //! {
-//!  "format": 2, "oracle": "durability", "says": "...", "seed": ..., "commit": "...", "hash": "...",
+//!  "format": 3, "oracle": "durability", "says": "...", "seed": ..., "commit": "...", "hash": "...",
 //!  "plan": { topology, knobs, clocks, duration },
 //!  "faults": [ one per line: time, fault and description ],
 //!  "requests": null, or one per line: time, client, node and request
@@ -24,6 +24,7 @@ use serde_json::{Value, json};
 
 use crate::checkers::history_text::{parse_action, print_step};
 use crate::checkers::model::Step;
+use crate::environment::fault::NodeIndex;
 use crate::environment::fault::{Fault, node_name};
 use crate::scenarios::plan::{NamedWorkload, Plan, Planned};
 use crate::workloads::clients::{Choice, Decision};
@@ -34,7 +35,7 @@ use crate::workloads::requests::{Request, Shape};
 mod tests;
 
 /// The format version. Increment it when older simulators could misread a file.
-const FORMAT: u64 = 2;
+const FORMAT: u64 = 3;
 
 /// Separates the step of a named workload from the commands that it stands for, which are only for readers.
 const COMMANDS_MARK: &str = " => ";
@@ -82,7 +83,7 @@ pub struct DecisionRecord {
     pub steps: String,
     /// The operation, if the client belongs to an auxiliary workload.
     #[serde(default, skip_serializing_if = "is_default")]
-    pub deed: Option<WorkloadOp>,
+    pub op: Option<WorkloadOp>,
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
@@ -90,6 +91,12 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 }
 
 impl DecisionRecord {
+    /// Creates an entry in which a main client connects to a node.
+    pub(crate) fn connect(at_ns: u64, client: u32, node: NodeIndex) -> DecisionRecord {
+        let (shape, steps) = Default::default();
+        DecisionRecord { at_ns, client, node, object: 0, shape, steps, op: None }
+    }
+
     /// Creates the entry for a decision.
     pub fn new(decision: &Decision) -> DecisionRecord {
         let Decision { due_ns: at_ns, client, node, .. } = *decision;
@@ -104,7 +111,7 @@ impl DecisionRecord {
             }
             Choice::Do(op) => {
                 let mut record = DecisionRecord { object: op.object(client), ..connect };
-                record.set_op(Some(op.clone()));
+                record.op = Some(op.clone());
                 record
             }
         }
@@ -151,12 +158,12 @@ impl DecisionRecord {
 
     /// See `WorkloadOp::request_count`.
     pub fn request_count(&self) -> usize {
-        self.op().map_or(usize::from(!self.steps.is_empty()), WorkloadOp::request_count)
+        self.op.as_ref().map_or(usize::from(!self.steps.is_empty()), WorkloadOp::request_count)
     }
 
     /// Returns the auxiliary client's role; `None` for a main client.
     pub fn role(&self) -> Option<Role> {
-        self.op().map(WorkloadOp::role)
+        self.op.as_ref().map(WorkloadOp::role)
     }
 
     /// Returns the auxiliary workload's checker and the object. Entries in different groups share
@@ -199,7 +206,7 @@ impl fmt::Display for DecisionRecord {
         let role = self.role().map_or("client".to_owned(), |role| role.to_string());
         let client = self.client;
         let node = node_name(self.node);
-        match self.op() {
+        match self.op.as_ref() {
             _ if self.is_connect() => write!(formatter, "{role} {client} connects to {node}"),
             None => {
                 let commands = self.split_commands().map_or(&*self.steps, |(_, commands)| commands);
@@ -373,7 +380,7 @@ pub fn is_liveness_oracle(oracle: &str) -> bool {
 /// Returns true if a fault names a node that a cluster of `node_count` nodes does not have.
 pub fn refers_to_missing_node(fault: &Fault, node_count: usize) -> bool {
     let names_node = |name: &str| {
-        ["node", "left", "right", "mute", "deaf", "bridge", "from", "to"].contains(&name)
+        ["node", "left", "right", "outbound", "inbound", "bridge", "from", "to"].contains(&name)
     };
     fn walk(value: &Value, is_node: bool, names_node: &impl Fn(&str) -> bool, count: u64) -> bool {
         match value {

@@ -16,7 +16,7 @@
 //!   - at: 2s..3s           # drawn from the seed
 //!     times: 3             # number of repetitions
 //!     every: 3s            # interval between repetitions
-//!     fault: { kill: { node: any, death: process, down: 500ms } }      # see `fault::Fault`
+//!     fault: { kill: { node: any, mode: process, down: 500ms } }      # see `fault::Fault`
 //! ```
 //!
 //! A duration is a number followed by `us`, `ms`, `s` or `min`. A node is a name such as `node-1`,
@@ -61,11 +61,9 @@ pub struct Guarantees {
     pub lag_max: Option<Duration>,
     /// Maximum time for which a shard that has had a leader may lack one with a valid lease and a
     /// responsive disk, with or without client traffic. Checked only in simulation.
-    #[serde(alias = "leaderless_max")]
-    pub unled_max: Option<Duration>,
+    pub leaderless_max: Option<Duration>,
     /// Requires that every write finds free space in the log. Checked only in simulation.
-    #[serde(alias = "free_space")]
-    pub room: Option<FreeSpaceGuarantee>,
+    pub free_space: Option<FreeSpaceGuarantee>,
 }
 
 /// How soon a write must find free space in the log.
@@ -285,7 +283,7 @@ fn check(content: &Content) -> Result<(), String> {
             return Err(format!("`{name}` is {value}, must be from {least} to {most}"));
         }
     }
-    let mut points = content.knobs.buggify_points().iter().map(|entry| buggify::split(entry).0);
+    let mut points = content.knobs.buggify.iter().map(|entry| buggify::split(entry).0);
     if let Some(name) = points.find(|name| buggify::names().iter().all(|known| known != name)) {
         return Err(format!(
             "unknown buggify point `{name}`; available: {}",
@@ -301,30 +299,12 @@ fn check(content: &Content) -> Result<(), String> {
     Ok(())
 }
 
-/// Each serde alias of a knob or fault key, with the key that is serialized in its place.
-const KEY_ALIASES: &[(&str, &str)] = &[
-    ("bad-reads", "disk-lies"),
-    ("buggify", "whims"),
-    ("counters", "tallies"),
-    ("faults", "weather"),
-    ("inbound", "deaf"),
-    ("lost-flush", "flush-lies"),
-    ("misdirected_ppm", "astray_ppm"),
-    ("mode", "death"),
-    ("outbound", "mute"),
-    ("script", "series"),
-];
-
-fn serialized_key(key: &str) -> &str {
-    KEY_ALIASES.iter().find(|(alias, _)| *alias == key).map_or(key, |(_, serialized)| serialized)
-}
-
 /// Returns the first key in `written` that is missing from `understood`. Without this check, a
 /// misspelled key would be ignored silently.
 fn check_keys<'a>(written: &'a Value, understood: &Value) -> Result<(), &'a str> {
     match (written, understood) {
         (Value::Object(fields), Value::Object(_)) => fields.iter().try_for_each(|(name, value)| {
-            check_keys(value, understood.get(serialized_key(name)).ok_or(name.as_str())?)
+            check_keys(value, understood.get(name).ok_or(name.as_str())?)
         }),
         (Value::Array(values), Value::Array(others)) => {
             values.iter().zip(others).try_for_each(|(value, other)| check_keys(value, other))
@@ -423,10 +403,10 @@ fn faults(entries: &Value, content: &mut Content, random: &Random) -> Result<Vec
 /// is a real bug.
 fn victim(faults: &[Planned], content: &Content, random: &Random) -> Result<NodeIndex, String> {
     let loses = |planned: &Planned| match planned.fault {
-        Fault::Wipe { node, .. } | Fault::Rot { node, .. } | Fault::DiskLies { node, .. } => {
+        Fault::Wipe { node, .. } | Fault::Rot { node, .. } | Fault::BadReads { node, .. } => {
             Some(node)
         }
-        Fault::Readmit { node, .. } | Fault::FlushLies { node, .. } => Some(node),
+        Fault::Readmit { node, .. } | Fault::LostFlush { node, .. } => Some(node),
         Fault::DiskErrors { node, flush_ppm, .. } if flush_ppm > 0 => Some(node),
         _ => None,
     };

@@ -22,7 +22,7 @@ pub enum FaultCategory {
     /// Admin commands.
     Operator,
     /// Fault scripts of any kind.
-    Series,
+    Script,
 }
 
 /// The feature that clients exercise. An unfiltered run mixes them.
@@ -45,7 +45,7 @@ pub const FAULT_CATEGORIES: &[(&str, FaultCategory)] = &[
     ("skew", FaultCategory::Clock),
     ("disk", FaultCategory::Disk),
     ("operator", FaultCategory::Operator),
-    ("series", FaultCategory::Series),
+    ("script", FaultCategory::Script),
 ];
 
 /// Command-line names of the modes.
@@ -137,8 +137,8 @@ fn category(fault: &Fault) -> FaultCategory {
         | Fault::DiskSlow { .. }
         | Fault::DiskStall { .. }
         | Fault::DiskErrors { .. }
-        | Fault::DiskLies { .. }
-        | Fault::FlushLies { .. }
+        | Fault::BadReads { .. }
+        | Fault::LostFlush { .. }
         | Fault::DiskFull { .. }
         | Fault::Rot { .. }
         | Fault::SwapDisks { .. } => FaultCategory::Disk,
@@ -148,7 +148,7 @@ fn category(fault: &Fault) -> FaultCategory {
         | Fault::Readmit { .. }
         | Fault::CutClients
         | Fault::Backup => FaultCategory::Operator,
-        Fault::Series { .. } => FaultCategory::Series,
+        Fault::Script { .. } => FaultCategory::Script,
     }
 }
 

@@ -64,7 +64,7 @@ pub enum Scenario {
     /// A disk is gradually corrupted while values are not cached in memory.
     Rot,
     /// A disk acknowledges flushes without performing them, then loses power.
-    FlushLies,
+    LostFlush,
     /// A node is removed and comes back as a new one.
     Readmit,
     /// Machines change addresses, swap disks, run slowly or are suspended.
@@ -78,7 +78,7 @@ pub enum Scenario {
     /// Alternating scripts in which a deposed leader returns with uncommitted entries.
     Deposed,
     /// One script, repeated, and no other faults.
-    Series(FaultScript),
+    Script(FaultScript),
     /// A scenario file; see `scenarios::file`.
     Written,
 }
@@ -96,37 +96,37 @@ impl Scenario {
         Scenario::Deposed,
         Scenario::LeaderKill,
         Scenario::Partition,
-        Scenario::Series(FaultScript::PowerStorm),
+        Scenario::Script(FaultScript::PowerStorm),
         Scenario::SmallLog,
-        Scenario::Series(FaultScript::SnapshotCut),
-        Scenario::Series(FaultScript::LaggingFollower),
-        Scenario::Series(FaultScript::StaleAck),
-        Scenario::Series(FaultScript::LateAnswers),
-        Scenario::Series(FaultScript::DeafHandOver),
-        Scenario::Series(FaultScript::VotersOnTheMove),
-        Scenario::Series(FaultScript::Ghosts),
-        Scenario::Series(FaultScript::LeaderChurn),
-        Scenario::Series(FaultScript::AbsentVoter),
-        Scenario::Series(FaultScript::LearnerTrap),
-        Scenario::Series(FaultScript::LeaseTrap),
-        Scenario::Series(FaultScript::DeafLeader),
-        Scenario::Series(FaultScript::Grace),
+        Scenario::Script(FaultScript::SnapshotCut),
+        Scenario::Script(FaultScript::LaggingFollower),
+        Scenario::Script(FaultScript::StaleAck),
+        Scenario::Script(FaultScript::LateAnswers),
+        Scenario::Script(FaultScript::DeafHandOver),
+        Scenario::Script(FaultScript::VotersOnTheMove),
+        Scenario::Script(FaultScript::Ghosts),
+        Scenario::Script(FaultScript::LeaderChurn),
+        Scenario::Script(FaultScript::AbsentVoter),
+        Scenario::Script(FaultScript::LearnerTrap),
+        Scenario::Script(FaultScript::LeaseTrap),
+        Scenario::Script(FaultScript::DeafLeader),
+        Scenario::Script(FaultScript::Grace),
         Scenario::DiskSlow,
         Scenario::DiskFull,
         Scenario::Readmit,
         Scenario::Rot,
         Scenario::ClockJump,
         Scenario::Quiet,
-        Scenario::Series(FaultScript::OldAck),
-        Scenario::Series(FaultScript::GhostChain),
-        Scenario::Series(FaultScript::Backlog),
-        Scenario::Series(FaultScript::MissedRemoval),
-        Scenario::Series(FaultScript::StaleWitness),
-        Scenario::Series(FaultScript::StaleBackup),
-        Scenario::Series(FaultScript::LonelyStart),
-        Scenario::Series(FaultScript::SplitSnapshot),
+        Scenario::Script(FaultScript::OldAck),
+        Scenario::Script(FaultScript::GhostChain),
+        Scenario::Script(FaultScript::Backlog),
+        Scenario::Script(FaultScript::MissedRemoval),
+        Scenario::Script(FaultScript::StaleWitness),
+        Scenario::Script(FaultScript::StaleBackup),
+        Scenario::Script(FaultScript::LonelyStart),
+        Scenario::Script(FaultScript::SplitSnapshot),
         Scenario::Machines,
-        Scenario::FlushLies,
+        Scenario::LostFlush,
         Scenario::Standard,
     ];
 
@@ -145,14 +145,14 @@ impl Scenario {
             Scenario::SmallLog => "small-log",
             Scenario::DiskFull => "disk-full",
             Scenario::Rot => "rot",
-            Scenario::FlushLies => "flush-lies",
+            Scenario::LostFlush => "lost-flush",
             Scenario::Readmit => "readmit",
             Scenario::Machines => "machines",
             Scenario::Leases => "leases",
             Scenario::Stragglers => "stragglers",
             Scenario::Voters => "voters",
             Scenario::Deposed => "deposed",
-            Scenario::Series(script) => script.name(),
+            Scenario::Script(script) => script.name(),
             Scenario::Written => "written",
         }
     }
@@ -178,7 +178,7 @@ impl Scenario {
             Scenario::Deposed => {
                 vec![FaultScript::Ghosts, FaultScript::StaleAck, FaultScript::LeaderChurn]
             }
-            Scenario::Series(script) => vec![script],
+            Scenario::Script(script) => vec![script],
             _ => Vec::new(),
         }
     }
@@ -251,7 +251,7 @@ impl Plan {
     }
 }
 
-/// Returns whether an entry of `Knobs::buggify_points` is no buggify point, but another part of a plan.
+/// Returns whether an entry of `Knobs::buggify` is no buggify point, but another part of a plan.
 pub(crate) fn is_plan_entry(entry: &str) -> bool {
     small::is_entry(entry)
         || chains::Step::is_entry(entry)
@@ -344,7 +344,7 @@ fn draw(seed: u64, scenario: Scenario, replication: Replication) -> Plan {
     if scenario == Scenario::Rot {
         families::schedule_final_corruption(&plan, &mut random.child("rot"), &mut faults);
     }
-    if faults.iter().any(|planned| matches!(planned.fault, Fault::DiskLies { .. })) {
+    if faults.iter().any(|planned| matches!(planned.fault, Fault::BadReads { .. })) {
         // Bad reads take effect only if values are read from disk, so they must not fit in memory.
         plan.knobs.memory_bytes = 4 << 10;
         plan.knobs.padding = plan.knobs.padding.max(6_000);
@@ -364,7 +364,7 @@ fn apply_scenario_settings(plan: &mut Plan, random: &Random) {
     let mut log_random = random.child("cramp");
     match plan.scenario {
         Scenario::Swarm | Scenario::ClockJump => set_clocks(plan, &mut random.child("clocks")),
-        Scenario::Quiet => plan.knobs.buggify_points_mut().clear(),
+        Scenario::Quiet => plan.knobs.buggify.clear(),
         Scenario::Standard => {
             plan.knobs = Knobs::default();
             plan.duration = Duration::from_secs(60);
@@ -379,7 +379,7 @@ fn apply_scenario_settings(plan: &mut Plan, random: &Random) {
             }
         }
         // Checkpoints and recycled segments depend most on flushes.
-        Scenario::FlushLies if random.child("cramped").coin() => {
+        Scenario::LostFlush if random.child("cramped").coin() => {
             use_small_log(plan, &mut log_random)
         }
         Scenario::DiskFull => {
@@ -416,7 +416,7 @@ fn scripts(scenario: Scenario, random: &mut Random) -> Vec<FaultScript> {
 fn adapt_to_script(plan: &mut Plan, script: FaultScript, random: &mut Random) {
     let knobs = &mut plan.knobs;
     knobs.shard_count = 1;
-    knobs.buggify_points_mut().clear();
+    knobs.buggify.clear();
     // A restarted node must be reconnected before the lease that it granted expires.
     let heartbeats: &[u64] =
         if script == FaultScript::Grace { &[100_000] } else { &[50_000, 100_000] };
@@ -503,7 +503,7 @@ fn adapt_to_standalone_script(plan: &mut Plan, script: FaultScript) {
             (knobs.segment_size, knobs.log_size_max) = (256 << 10, 0);
             knobs.heartbeat_us = 100_000;
             let points = ["node/hasty-checkpoint", "node/key-by-key", "engine/short-replay"];
-            *knobs.buggify_points_mut() = points.map(str::to_owned).to_vec();
+            knobs.buggify = points.map(str::to_owned).to_vec();
         }
         _ => (),
     }

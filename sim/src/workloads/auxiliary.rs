@@ -103,7 +103,8 @@ async fn run_recorded<C: AuxiliaryClient>(world: &World, client: &mut C, number:
         (record.role(), record.client as usize) == (Some(C::ROLE), number)
     };
     let connect = async |node| C::connect(world, number, node).await;
-    let act =
-        async |session, record: &DecisionRecord| client.act(world, session, record.op()?).await;
+    let act = async |session, record: &DecisionRecord| {
+        client.act(world, session, record.op.as_ref()?).await
+    };
     replay::replay(world, is_own, connect, act).await;
 }

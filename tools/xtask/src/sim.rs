@@ -55,7 +55,7 @@ options:
                    with --real)
   --mode MODE      run one mode: multi-master, primary-replica, raft, paxos (all requests go to the leader),
                    replica (Paxos, and every node serves reads) or cache (the disk tier of `cache`)
-  --faults A,B     inject only these fault classes: crash, network, clock, disk, operator, series
+  --faults A,B     inject only these fault classes: crash, network, clock, disk, operator, script
   --planted BUG    enable this planted bug
   --without-rules  continue past a broken internal rule, to see what clients suffer
   --shrink         bugs: also shrink each failure

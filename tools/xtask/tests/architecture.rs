@@ -38,7 +38,7 @@ const NODE_SOURCE: &str = "cluster/node/src/";
 /// rules out cycles.
 const NODE_MODULES: &str = "fuzzing server rebalancer health cluster warm_restart recovery multi_master \
     primary_replica eviction router maintenance snapshot replication memory_pool cache request pubsub placement \
-    gossip transport state_machine storage leases task command types evaluation api compat pipeline \
+    gossip transport state_machine storage leases task command types evaluation api pipeline \
     protocol_events encoding context long_work work_memory config error diagnostics";
 
 /// These parts of `request` are listed as `pipeline`, because `api` exports their types.

@@ -8,7 +8,6 @@ use alloc::vec::Vec;
 
 use super::planner::{Layout, Planner, Shares};
 use super::{MapCommand, MapError, PlacementMap, VOTER_COUNT_MAX, VOTER_COUNT_WANTED, check_count};
-pub use crate::compat::plan::*;
 use crate::consensus::{Configuration, ReplicaId};
 
 mod leaders;

@@ -10,10 +10,6 @@ use bytes::Bytes;
 use evenkeel_core::consensus::{Ballot, Configuration, LogIndex, ReplicaId, Role};
 use evenkeel_core::placement::catalog::VERSION_SUPPORTED;
 
-#[doc(hidden)]
-#[deprecated(note = "renamed to `KeysAtRank`")]
-pub type Alike = KeysAtRank;
-
 /// An event at one replica.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Observation {

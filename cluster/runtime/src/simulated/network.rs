@@ -23,7 +23,6 @@ use super::world::{World, world};
 pub(crate) use self::listener::Request;
 pub use self::routes::Link;
 pub use self::stats::Stats;
-pub use crate::compat::network::*;
 
 mod connection;
 mod delivery;

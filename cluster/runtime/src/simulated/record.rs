@@ -10,7 +10,6 @@ use std::ptr;
 
 use super::world::world;
 use super::{NodeId, now_ns};
-pub use crate::compat::record::*;
 use crate::digest;
 
 /// The minimum number of events kept for a failure report. Older events remain only in the hash and

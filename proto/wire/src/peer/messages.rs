@@ -9,7 +9,6 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use super::consensus::{Ballot, Configuration};
-pub use crate::compat::messages::*;
 
 /// The handshake, which identifies the sender. A node closes the connection if `cluster` differs
 /// from its own.

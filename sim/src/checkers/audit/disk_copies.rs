@@ -85,7 +85,7 @@ pub(crate) fn take_due(world: &World) {
     }
     for copy in copies.iter_mut().filter(|copy| copy.drive.is_none()) {
         let host = &world.hosts[copy.node];
-        let loses_flushes = |it: &Planned| matches!(it.fault, Fault::FlushLies { .. });
+        let loses_flushes = |it: &Planned| matches!(it.fault, Fault::LostFlush { .. });
         let is_intact = host.drive.is_fault_free() && !host.is_damaged.get();
         let is_intact = is_intact && !world.plan.faults.iter().any(loses_flushes);
         let node = host.node.borrow().upgrade().filter(|_| host.starts.get() == copy.starts);

@@ -81,8 +81,8 @@ async fn disrupt(world: &Rc<World>, disruption: Disruption, random: &mut Random)
         Disruption::PlannedRestart => warm_restart::restart_all(world, random).await?,
         Disruption::PowerLoss => {
             for node in 0..world.hosts.len() {
-                let death = KillMode::Power(*random.pick(Tearing::ALL));
-                injector::kill(world, node, death, Duration::ZERO);
+                let mode = KillMode::Power(*random.pick(Tearing::ALL));
+                injector::kill(world, node, mode, Duration::ZERO);
             }
         }
         Disruption::Drain => {

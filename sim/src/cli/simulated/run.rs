@@ -94,7 +94,7 @@ fn execute(job: &Job) -> Result<Ended, String> {
     {
         return Err(format!("unknown planted bug `{bug}`"));
     }
-    buggify::enable(repro.plan.knobs.buggify_points())?;
+    buggify::enable(&repro.plan.knobs.buggify)?;
     if job.log {
         let filter = tracing_subscriber::EnvFilter::from_default_env();
         tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).init();
@@ -195,7 +195,7 @@ fn write_outputs(job: &Job, ended: Ended) {
     if let Some(failure) = report.failure {
         println!("{failure}\n");
     }
-    println!("{coverage}{}", buggify::coverage(job.repro.plan.knobs.buggify_points()));
+    println!("{coverage}{}", buggify::coverage(&job.repro.plan.knobs.buggify));
     println!("{}\n{}", probes::line(), probes::pairs_line());
     if let Some(feature) = small::feature(&job.repro.plan) {
         println!("feature: {feature}");

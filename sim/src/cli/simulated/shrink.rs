@@ -514,7 +514,7 @@ impl Shrinker {
     fn simplify(&mut self, mut small: Repro) -> Repro {
         let edits: [fn(&mut Repro); 13] = [
             disable_idle_workloads,
-            |repro| repro.plan.knobs.buggify_points_mut().clear(),
+            |repro| repro.plan.knobs.buggify.clear(),
             |repro| repro.plan.clocks.iter_mut().for_each(|clock| *clock = (0, 0)),
             |repro| {
                 let latency_us = repro.plan.knobs.link.latency_us.min(200);

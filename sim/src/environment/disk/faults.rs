@@ -24,7 +24,7 @@ pub struct DiskFaults {
     /// Reads that return the wrong block, in parts per million. Like bit flips, these affect only a
     /// node that has finished recovery: during recovery it would mistake the bad read for the end
     /// of its log and lose the rest.
-    pub reads_astray_ppm: u32,
+    pub reads_misdirected_ppm: u32,
     /// Failed writes, in parts per million.
     pub write_errors_ppm: u32,
     /// Failed flushes, in parts per million.
@@ -46,7 +46,7 @@ impl Default for DiskFaults {
             stall: Duration::ZERO,
             read_errors_ppm: 0,
             read_flips_ppm: 0,
-            reads_astray_ppm: 0,
+            reads_misdirected_ppm: 0,
             write_errors_ppm: 0,
             flush_errors_ppm: 0,
             size_max: u64::MAX,

@@ -36,7 +36,7 @@ impl Drive {
         let stats = self.power_cut(tearing);
         let loses = 0 < stats.lost + stats.torn;
         if loses {
-            self.0.borrow_mut().record_effect(Kind::FlushLies);
+            self.0.borrow_mut().record_effect(Kind::LostFlush);
         }
         loses
     }

@@ -303,7 +303,7 @@ fn reads_return_wrong_data_only_after_recovery() {
         let misdirected = Kind::ReadMisdirected;
         drive.set_faults(DiskFaults {
             read_flips_ppm: 500_000,
-            reads_astray_ppm: 500_000,
+            reads_misdirected_ppm: 500_000,
             ..DiskFaults::default()
         });
         let mut wrong = [0, 0];

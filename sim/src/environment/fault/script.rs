@@ -29,11 +29,9 @@ pub enum FaultScript {
     DeafHandOver,
     /// One follower's acks are delayed by `lasts`. Meanwhile the leader loses its quorum and
     /// regains it through a slow follower.
-    #[serde(rename = "stale-vouch", alias = "stale-ack")]
     StaleAck,
     /// One node is partitioned for `step`, then the leader is killed and the up-to-date node cannot
     /// get a quorum. Finally the lagging node rejoins and may become a candidate.
-    #[serde(rename = "laggard", alias = "lagging-follower")]
     LaggingFollower,
     /// One node is partitioned for `step`. As soon as it has installed the snapshot that it then
     /// needs, it loses power and all unflushed data.
@@ -58,7 +56,6 @@ pub enum FaultScript {
     /// The leader loses power and with it entries that it had sent to only one follower, whose disk
     /// is hung. It is re-elected through the other follower, and then the hung disk completes its
     /// writes. `step` is the time spent writing, `lasts` the time that the disk hangs.
-    #[serde(rename = "old-vouch", alias = "old-ack")]
     OldAck,
     /// A voter is partitioned for `lasts` and removed. It is not told of its removal, even
     /// afterwards.
@@ -145,15 +142,15 @@ impl FaultScript {
             FaultScript::LateAnswers => "late-answers",
             FaultScript::Grace => "grace",
             FaultScript::DeafHandOver => "deaf-hand-over",
-            FaultScript::StaleAck => "stale-vouch",
-            FaultScript::LaggingFollower => "laggard",
+            FaultScript::StaleAck => "stale-ack",
+            FaultScript::LaggingFollower => "lagging-follower",
             FaultScript::SnapshotCut => "snapshot-cut",
             FaultScript::VotersOnTheMove => "move-shard",
             FaultScript::LearnerTrap => "learner-trap",
             FaultScript::Ghosts => "ghosts",
             FaultScript::AbsentVoter => "absent-voter",
             FaultScript::GhostChain => "ghost-chain",
-            FaultScript::OldAck => "old-vouch",
+            FaultScript::OldAck => "old-ack",
             FaultScript::MissedRemoval => "missed-removal",
             FaultScript::Backlog => "backlog",
             FaultScript::StaleWitness => "stale-witness",

@@ -12,8 +12,8 @@ use crate::environment::fault::{Fault, KillMode, NodeIndex, PartitionKind, node_
 pub fn is_supported(fault: &Fault) -> bool {
     matches!(
         fault,
-        Fault::Kill { death: KillMode::Process, .. }
-            | Fault::KillLeader { death: KillMode::Process, .. }
+        Fault::Kill { mode: KillMode::Process, .. }
+            | Fault::KillLeader { mode: KillMode::Process, .. }
             | Fault::Pause { .. }
             | Fault::PauseLeader { .. }
             | Fault::Terminate { .. }

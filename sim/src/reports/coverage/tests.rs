@@ -14,7 +14,7 @@ fn injections_and_effects_are_counted_separately() {
     coverage.reach(Kind::RotFlip);
     assert_eq!(coverage.count(Kind::Kill), Count { reached: 2, activated: 1 });
     assert_eq!(coverage.count(Kind::RotFlip), Count { reached: 1, activated: 0 });
-    assert_eq!(coverage.count(Kind::Deaf), Count::default());
+    assert_eq!(coverage.count(Kind::Inbound), Count::default());
     assert_eq!(coverage.to_string(), "coverage: kill=2/1 rot-flip=1/0");
 }
 
@@ -45,7 +45,7 @@ fn the_swarm_injects_every_kind() {
             let is_power = matches!(planned.fault, Fault::Kill { .. });
             let is_nothing = match &planned.fault {
                 Fault::Network { .. } | Fault::ClockDrift { .. } => true,
-                Fault::DiskErrors { .. } | Fault::DiskLies { .. } => true,
+                Fault::DiskErrors { .. } | Fault::BadReads { .. } => true,
                 _ => is_power,
             };
             assert!(is_nothing || !kinds.is_empty(), "{}", planned.fault);

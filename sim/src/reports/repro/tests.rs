@@ -103,7 +103,7 @@ fn faults_on_missing_nodes_are_recognized() {
     assert!(!refers_to_missing_node(&cut(PartitionKind::Halves(vec![0, 1])), 3));
     assert!(
         refers_to_missing_node(&cut(PartitionKind::Pair(1, 3)), 3)
-            && refers_to_missing_node(&cut(PartitionKind::Deaf(3)), 3)
+            && refers_to_missing_node(&cut(PartitionKind::Inbound(3)), 3)
     );
     assert!(!refers_to_missing_node(&Fault::PauseLeader { lasts }, 1));
 }

@@ -30,7 +30,7 @@ faults:
   - at: 1s..1.5s
     times: 3
     every: 2s
-    fault: { kill: { node: any, death: process, down: 500ms } }
+    fault: { kill: { node: any, mode: process, down: 500ms } }
 ",
     )
     .unwrap();
@@ -43,7 +43,7 @@ faults:
         for (planned, repetition) in plan.faults.iter().zip(0..) {
             let earliest = Duration::from_millis(1_000 + 2_000 * repetition);
             assert!((earliest..=earliest + Duration::from_millis(500)).contains(&planned.at));
-            let Fault::Kill { node, death: KillMode::Process, down, again: None } = planned.fault
+            let Fault::Kill { node, mode: KillMode::Process, down, again: None } = planned.fault
             else {
                 panic!("{planned:?}");
             };
@@ -71,7 +71,7 @@ fn invalid_files_get_specific_errors() {
     assert!(
         fault("{ pause: { node: any, lasts: 3s, agian: 1s } }").contains("unknown field `agian`")
     );
-    let faults = "{ network: { weather: { latency_ms: 20 }, lasts: 1s } }";
+    let faults = "{ network: { faults: { latency_ms: 20 }, lasts: 1s } }";
     assert!(fault(faults).contains("unknown field `latency_ms`"), "{}", fault(faults));
     assert!(fault("{ pause: { node: any, lasts: 5s..3s } }").contains("fault 1: invalid type"));
     assert!(fault("{ clock-drift: { node: any, ppm: 900 } }").contains("`drift_ppm` is 500"));
@@ -91,31 +91,6 @@ fn invalid_files_get_specific_errors() {
     assert!(ScenarioFile::parse("test", "about: x\n").unwrap_err().contains("missing field"));
     let many = HEAD.replace("nodes: 3", "nodes: 129");
     assert!(ScenarioFile::parse("test", &many).unwrap_err().contains("`nodes` is 129"));
-}
-
-#[test]
-fn an_alias_gives_the_same_plan_as_the_original_key() {
-    let with_aliases = "
-knobs: { buggify: [node/key-by-key], counters: true }
-promises: { free_space: in-time, leaderless_max: 2s }
-faults:
-  - { at: 1s, fault: { network: { faults: { loss_ppm: 5 }, lasts: 1s } } }
-  - { at: 2s, fault: { kill-leader: { mode: process, down: 1s } } }
-  - { at: 3s, fault: { partition: { cut: { outbound: node-1 }, lasts: 1s } } }
-  - { at: 4s, fault: { partition: { cut: { inbound: node-1 }, lasts: 1s } } }
-  - { at: 5s, fault: { script: { script: grace, step: 1s, lasts: 1s } } }
-  - at: 6s
-    fault: { bad-reads: { node: node-1, flips_ppm: 1, misdirected_ppm: 2, lasts: 1s } }
-  - { at: 7s, fault: { lost-flush: { node: node-1, lasts: 1s, tearing: prefix, down: 1s } } }
-";
-    let in_guarantees = [("free_space", "room"), ("leaderless_max", "unled_max")];
-    let mut original = with_aliases.to_owned();
-    for (alias, key) in super::KEY_ALIASES.iter().chain(&in_guarantees) {
-        let replaced = original.replace(&format!(" {alias}:"), &format!(" {key}:"));
-        assert_ne!(replaced, original, "`{alias}` is not tested");
-        original = replaced;
-    }
-    assert_eq!(file(with_aliases).unwrap().plan(1), file(&original).unwrap().plan(1));
 }
 
 #[test]

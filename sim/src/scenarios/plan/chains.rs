@@ -43,7 +43,7 @@ pub(super) struct Shape<'a> {
 }
 
 impl Step {
-    /// Returns whether this entry of `Knobs::buggify_points` stands for a step.
+    /// Returns whether this entry of `Knobs::buggify` stands for a step.
     pub(super) fn is_entry(entry: &str) -> bool {
         Step::parse(entry).is_some()
     }
@@ -70,7 +70,7 @@ impl Step {
 
 impl Knobs {
     pub(crate) fn step_of(&self, fault: &Fault) -> Option<Step> {
-        let mut all = self.buggify_points().iter().filter_map(|entry| Step::parse(entry));
+        let mut all = self.buggify.iter().filter_map(|entry| Step::parse(entry));
         all.find(|(_, of)| of == fault).map(|(step, _)| step)
     }
 }
@@ -152,8 +152,8 @@ fn draw_loss(node: NodeIndex, length: Duration, random: &mut Random) -> Fault {
     let lasts = vary(length, random);
     let power = KillMode::Power(*random.pick(Tearing::ALL));
     match random.below(8) {
-        0 | 1 => Fault::Kill { node, death: KillMode::Process, down: lasts, again: None },
-        2 => Fault::Kill { node, death: power, down: lasts, again: None },
+        0 | 1 => Fault::Kill { node, mode: KillMode::Process, down: lasts, again: None },
+        2 => Fault::Kill { node, mode: power, down: lasts, again: None },
         3 => Fault::Terminate { node, down: lasts },
         4 => Fault::Pause { node, lasts },
         5 => Fault::Reset { left: ACTOR, right: node.max(PARTNER) },

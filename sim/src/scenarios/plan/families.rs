@@ -164,7 +164,7 @@ fn of_scenario(scenario: Scenario, random: &mut Random) -> Vec<Family> {
             vec![Family::FullDisks, Family::Kills, Family::PowerCuts, Family::LeaderKills]
         }
         Scenario::Rot => vec![Family::Rots, Family::Kills, Family::LeaderKills, Family::Pauses],
-        Scenario::FlushLies => {
+        Scenario::LostFlush => {
             vec![Family::LyingFlushes, Family::Kills, Family::LeaderKills, Family::Halves]
         }
         Scenario::Readmit => vec![Family::Readmissions, Family::Kills, Family::LeaderIsolation],
@@ -314,7 +314,7 @@ pub(super) fn schedule_scripts(
             break;
         }
         let fault = draw_script(plan, *script, random);
-        let Fault::Series { step, lasts, .. } = fault else {
+        let Fault::Script { step, lasts, .. } = fault else {
             unreachable!("`draw_script` returns a script")
         };
         faults.push(Planned { at, fault });
@@ -330,15 +330,15 @@ fn draw(plan: &Plan, family: Family, length: Option<Duration>, random: &mut Rand
     let tearing = *random.pick(Tearing::ALL);
     let power = KillMode::Power(tearing);
     match family {
-        Family::Kills => Fault::Kill { node, death: KillMode::Process, down, again: None },
-        Family::PowerCuts => Fault::Kill { node, death: power, down, again: None },
+        Family::Kills => Fault::Kill { node, mode: KillMode::Process, down, again: None },
+        Family::PowerCuts => Fault::Kill { node, mode: power, down, again: None },
         Family::CrashInRecovery => {
             let again = Some(Duration::from_micros(random.between(100, 60_000)));
-            Fault::Kill { node, death: power, down, again }
+            Fault::Kill { node, mode: power, down, again }
         }
         Family::LeaderKills => {
-            let death = if random.coin() { KillMode::Process } else { power };
-            Fault::KillLeader { death, down }
+            let mode = if random.coin() { KillMode::Process } else { power };
+            Fault::KillLeader { mode, down }
         }
         Family::KillAll => Fault::KillAll { tearing, down },
         Family::Pauses => Fault::Pause { node, lasts },
@@ -355,8 +355,11 @@ fn draw(plan: &Plan, family: Family, length: Option<Duration>, random: &mut Rand
             Fault::Partition { cut: PartitionKind::Halves(order[..size].to_vec()), lasts }
         }
         Family::OneWay => {
-            let cut =
-                if random.coin() { PartitionKind::Mute(node) } else { PartitionKind::Deaf(node) };
+            let cut = if random.coin() {
+                PartitionKind::Outbound(node)
+            } else {
+                PartitionKind::Inbound(node)
+            };
             Fault::Partition { cut, lasts }
         }
         Family::Bridges => Fault::Partition { cut: PartitionKind::Bridge(node), lasts },
@@ -378,7 +381,7 @@ fn draw(plan: &Plan, family: Family, length: Option<Duration>, random: &mut Rand
             Fault::SlowLink { from: node, to, latency: millis(random, 5, 500), lasts }
         }
         Family::LeaderIsolation => Fault::IsolateLeader { lasts },
-        Family::BadNetwork => Fault::Network { weather: bad_network(random), lasts },
+        Family::BadNetwork => Fault::Network { faults: bad_network(random), lasts },
         Family::Resets => Fault::Reset { left: node, right: any_node(random) },
         Family::Series(script) => draw_script(plan, script, random),
         Family::Transfers => {
@@ -411,7 +414,7 @@ fn draw_script(plan: &Plan, script: FaultScript, random: &mut Random) -> Fault {
     let [step, lasts] = script.timing_ranges().map(|(least, most)| {
         Duration::from_micros(plan.knobs.heartbeat_us * random.between(least, most) / 4)
     });
-    Fault::Series { series: script, step, lasts }
+    Fault::Script { script, step, lasts }
 }
 
 /// Draws clock and disk faults.
@@ -447,16 +450,16 @@ fn draw_local(
         Family::DiskLies => {
             // A serving node rarely reads from disk, unless it has very little memory.
             let ppm = *random.pick(&[100_000, 1_000_000]);
-            let (flips_ppm, astray_ppm) = *random.pick(&[(ppm, 0), (0, ppm), (ppm, ppm)]);
+            let (flips_ppm, misdirected_ppm) = *random.pick(&[(ppm, 0), (0, ppm), (ppm, ppm)]);
             let lasts = millis(random, 500, 10_000);
             // No data is lost, so any node can be used.
-            Fault::DiskLies { node, flips_ppm, astray_ppm, lasts }
+            Fault::BadReads { node, flips_ppm, misdirected_ppm, lasts }
         }
         Family::LyingFlushes => {
             let tearing = *random.pick(&[Tearing::LoseAll, Tearing::Prefix, Tearing::Shuffled]);
             let lasts = millis(random, 5, 2_000);
             let down = millis(random, 10, 2_000);
-            Fault::FlushLies { node: plan.victim, lasts, tearing, down }
+            Fault::LostFlush { node: plan.victim, lasts, tearing, down }
         }
         // Long enough for the log to need another segment.
         Family::FullDisks => Fault::DiskFull { node, lasts: millis(random, 500, 10_000) },

@@ -39,8 +39,7 @@ pub struct Knobs {
     /// Has no effect: that workload always writes keys that have an earlier write with unknown outcome.
     pub rewrites: bool,
     /// Enables `NamedWorkload::Counters`.
-    #[serde(alias = "counters")]
-    pub tallies: bool,
+    pub counters: bool,
     /// Enables `NamedWorkload::Renewals`.
     pub renewals: bool,
     /// Enables the `FLUSHDB` workload. The main clients then only read.
@@ -81,8 +80,7 @@ pub struct Knobs {
     /// The baseline fault profile of all links.
     pub link: LinkFaults,
     /// Names of the enabled buggify points; see `environment::buggify`.
-    #[serde(alias = "buggify")]
-    pub whims: Vec<String>,
+    pub buggify: Vec<String>,
 }
 
 /// More entries than any run applies.
@@ -105,7 +103,7 @@ impl Default for Knobs {
             ranges: false,
             pipelines: false,
             rewrites: false,
-            tallies: false,
+            counters: false,
             renewals: false,
             flushes: false,
             redirect: false,
@@ -125,7 +123,7 @@ impl Default for Knobs {
             disk_slowness: 1,
             disk_bytes_per_second: 0,
             link: LinkFaults { latency_us: 200, ..LinkFaults::default() },
-            whims: Vec::new(),
+            buggify: Vec::new(),
         }
     }
 }
@@ -165,7 +163,7 @@ pub(super) fn draw(random: &mut Random) -> Knobs {
         ranges: false,
         pipelines: false,
         rewrites: false,
-        tallies: false,
+        counters: false,
         renewals: false,
         flushes: false,
         redirect: false,
@@ -192,7 +190,7 @@ pub(super) fn draw(random: &mut Random) -> Knobs {
             fragment_ppm: *random.pick(&[0, 10_000, 200_000]),
             ..LinkFaults::default()
         },
-        whims: buggify::names().into_iter().filter_map(|name| draw_point(name, random)).collect(),
+        buggify: buggify::names().into_iter().filter_map(|name| draw_point(name, random)).collect(),
     }
 }
 
@@ -216,12 +214,12 @@ impl Knobs {
     /// Returns whether a point is enabled at any of its places.
     #[cfg(madsim)]
     pub(crate) fn has_point(&self, name: &str) -> bool {
-        self.buggify_points().iter().any(|entry| buggify::split(entry).0 == name)
+        self.buggify.iter().any(|entry| buggify::split(entry).0 == name)
     }
 
     /// Enables a point at all of its places.
     pub(super) fn enable_everywhere(&mut self, name: &str) {
-        self.buggify_points_mut().retain(|entry| buggify::split(entry).0 != name);
+        self.buggify.retain(|entry| buggify::split(entry).0 != name);
         self.enable(name.to_owned());
     }
 }

@@ -87,7 +87,7 @@ pub enum NamedWorkload {
     Leases,
     /// `Commands` with pipelines of small and large strings. The knob `pipelines` enables it too.
     Pipelines,
-    /// `Commands` with counters that are read repeatedly. The knob `tallies` enables it too.
+    /// `Commands` with counters that are read repeatedly. The knob `counters` enables it too.
     Counters,
     /// `Commands` with keys that are set again just after they expire. The knob `renewals` enables it too.
     Renewals,
@@ -260,7 +260,7 @@ impl NamedWorkload {
         NamedWorkload::all().find(|workload| workload.clients().contains(&client))
     }
 
-    /// Returns whether this entry of `Knobs::buggify_points` stands for a workload or a check.
+    /// Returns whether this entry of `Knobs::buggify` stands for a workload or a check.
     pub(super) fn is_entry(entry: &str) -> bool {
         entry == WITHOUT_RULES || NamedWorkload::all().any(|workload| workload.entry() == entry)
     }
@@ -276,11 +276,11 @@ impl Knobs {
         let is_named = |entry: &String| entry.strip_prefix(PREFIX) == Some(workload.name());
         match workload {
             NamedWorkload::Pipelines if self.pipelines => true,
-            NamedWorkload::Counters if self.tallies => true,
+            NamedWorkload::Counters if self.counters => true,
             NamedWorkload::Renewals if self.renewals => true,
             NamedWorkload::Expiries if self.timed_keys != 0 => true,
             NamedWorkload::Listings if self.ranges => true,
-            _ => self.buggify_points().iter().any(is_named),
+            _ => self.buggify.iter().any(is_named),
         }
     }
 
@@ -299,12 +299,12 @@ impl Knobs {
 
     #[cfg(madsim)]
     pub(crate) fn ignores_rules(&self) -> bool {
-        self.buggify_points().iter().any(|entry| entry == WITHOUT_RULES)
+        self.buggify.iter().any(|entry| entry == WITHOUT_RULES)
     }
 
     pub(super) fn enable(&mut self, entry: String) {
-        if !self.buggify_points().contains(&entry) {
-            self.buggify_points_mut().push(entry);
+        if !self.buggify.contains(&entry) {
+            self.buggify.push(entry);
         }
     }
 }
@@ -345,7 +345,7 @@ pub(super) fn select(plan: &mut Plan, random: &Random) {
         knobs.enable(NamedWorkload::PaxosKeyspaces.entry());
     }
     // After a lost flush, a node may use a version number for a second write.
-    let loses_flushes = plan.faults.iter().any(|it| matches!(it.fault, Fault::FlushLies { .. }));
+    let loses_flushes = plan.faults.iter().any(|it| matches!(it.fault, Fault::LostFlush { .. }));
     if knobs.log_size_max == 0 && !loses_flushes && is_drawn(NamedWorkload::MultiMaster, 4) {
         knobs.enable(NamedWorkload::MultiMaster.entry());
     }
@@ -397,7 +397,7 @@ mod tests {
             let is_theme = workload.oracle() == "commands" && with.is_empty(); // `Commands` has it.
             assert!(is_theme || 3 <= with.len(), "{workload:?}: {}", with.len());
             assert!(with.iter().all(|knobs| !knobs.flushes || workload.clients().is_empty()));
-            let mut entries = with.iter().flat_map(|knobs| knobs.buggify_points());
+            let mut entries = with.iter().flat_map(|knobs| &knobs.buggify);
             let points = buggify::names();
             assert!(entries.all(|it| points.iter().any(|point| it.starts_with(point))
                 || is_plan_entry(it)));

@@ -26,7 +26,7 @@ const EXCLUDED: [NamedWorkload; 3] =
 
 /// Returns the only node that a fault harms, and for how long. A bad network applies to the links of `victim`.
 pub(crate) fn harm_of(fault: &Fault, victim: NodeIndex) -> Option<(NodeIndex, Duration)> {
-    use PartitionKind::{Deaf, Halves, Mute, Pair};
+    use PartitionKind::{Halves, Inbound, Outbound, Pair};
     match *fault {
         Fault::Kill { node, down, again: None, .. } | Fault::Terminate { node, down } => {
             Some((node, down))
@@ -35,7 +35,7 @@ pub(crate) fn harm_of(fault: &Fault, victim: NodeIndex) -> Option<(NodeIndex, Du
         | Fault::Suspend { node, lasts }
         | Fault::SlowProcessor { node, lasts, .. }
         | Fault::DiskStall { node, lasts, .. }
-        | Fault::Partition { cut: Mute(node) | Deaf(node), lasts } => Some((node, lasts)),
+        | Fault::Partition { cut: Outbound(node) | Inbound(node), lasts } => Some((node, lasts)),
         Fault::Partition { cut: Halves(ref side), lasts } if side.len() == 1 => {
             Some((side[0], lasts))
         }
@@ -94,9 +94,9 @@ pub(super) fn select(plan: &mut Plan) {
 
 fn add_packet_loss(plan: &mut Plan, random: &mut Random) {
     let (loss_ppm, reset_ppm) = *random.pick(&[(200_000, 0), (50_000, 0), (20_000, 5_000)]);
-    let weather = LinkFaults { loss_ppm, reset_ppm, ..plan.knobs.link };
+    let faults = LinkFaults { loss_ppm, reset_ppm, ..plan.knobs.link };
     let at = Duration::from_millis(1_000 + random.below(2_000));
-    let fault = Fault::Network { weather, lasts: Duration::from_secs(2) };
+    let fault = Fault::Network { faults, lasts: Duration::from_secs(2) };
     plan.faults.push(Planned { at, fault });
 }
 
@@ -116,9 +116,9 @@ fn add_outage(plan: &mut Plan, random: &mut Random) {
     plan.node_count = plan.node_count.max(*random.pick(&[4, 5, 5, 7]));
     plan.clocks.resize(plan.node_count, (0, 0));
     // That point leaves room for the sessions of only six nodes.
-    plan.knobs.buggify_points_mut().retain(|point| point != "node/few-sessions");
+    plan.knobs.buggify.retain(|point| point != "node/few-sessions");
     let fault = match random.below(3) {
-        0 => Fault::KillLeader { death: KillMode::Process, down: OUTAGE },
+        0 => Fault::KillLeader { mode: KillMode::Process, down: OUTAGE },
         1 => Fault::PauseLeader { lasts: OUTAGE },
         _ => Fault::IsolateLeader { lasts: OUTAGE },
     };

@@ -106,7 +106,7 @@ impl Replication {
             Replication::PrimaryReplica => NamedWorkload::PrimaryReplica,
             Replication::MultiMaster => {
                 // After a lost flush, a node may use a version number for a second write.
-                plan.faults.retain(|it| !matches!(it.fault, Fault::FlushLies { .. }));
+                plan.faults.retain(|it| !matches!(it.fault, Fault::LostFlush { .. }));
                 NamedWorkload::MultiMaster
             }
         };

@@ -115,7 +115,7 @@ impl Plan {
 
 impl Knobs {
     pub(crate) fn setting(&self, setting: Setting) -> Option<u64> {
-        self.buggify_points().iter().find_map(|entry| setting.value_in(entry))
+        self.buggify.iter().find_map(|entry| setting.value_in(entry))
     }
 
     /// Returns whether Paxos, Raft and primary-replica keyspaces must look like one Redis, whatever their shards.

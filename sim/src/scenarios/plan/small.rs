@@ -74,17 +74,17 @@ pub fn paired_faults() -> [&'static str; PAIRED.len()] {
 }
 
 pub(crate) fn is_small(plan: &Plan) -> bool {
-    plan.knobs.buggify_points().iter().any(|entry| entry == NAME)
+    plan.knobs.buggify.iter().any(|entry| entry == NAME)
 }
 
-/// Returns whether this entry of `Knobs::buggify_points` marks a small plan or names its feature.
+/// Returns whether this entry of `Knobs::buggify` marks a small plan or names its feature.
 pub(super) fn is_entry(entry: &str) -> bool {
     entry == NAME || entry.starts_with(FEATURE_PREFIX)
 }
 
 /// Returns the name of the feature that a small plan exercises.
 pub fn feature(plan: &Plan) -> Option<&str> {
-    plan.knobs.buggify_points().iter().find_map(|entry| entry.strip_prefix(FEATURE_PREFIX))
+    plan.knobs.buggify.iter().find_map(|entry| entry.strip_prefix(FEATURE_PREFIX))
 }
 
 /// Generates the plan for a seed. With a mode, only the features that have it are drawn.
@@ -99,7 +99,7 @@ pub fn plan(seed: u64, mode: Option<Replication>) -> Plan {
     draw_settings(&mut plan, subject, &needs, &random);
 
     draw_faults(&mut plan, subject, probe, &needs, &random);
-    if plan.faults.iter().any(|planned| matches!(planned.fault, Fault::DiskLies { .. })) {
+    if plan.faults.iter().any(|planned| matches!(planned.fault, Fault::BadReads { .. })) {
         Need::ColdValues.apply(&mut plan, &random);
     }
     super::one_failure::select(&mut plan);
@@ -289,7 +289,7 @@ impl Repeated<'_> {
             }
 
             // A fault script has its own length, and the cluster must recover from a readmission.
-            if matches!(fault, Fault::Series { .. } | Fault::Readmit { .. }) {
+            if matches!(fault, Fault::Script { .. } | Fault::Readmit { .. }) {
                 times.nth(1);
             }
             plan.faults.push(Planned { at, fault });
@@ -299,8 +299,8 @@ impl Repeated<'_> {
     fn draw(&self, plan: &Plan, lasts: Duration, random: &mut Random) -> Fault {
         loop {
             let fault = families::draw_lasting(plan, self.family, lasts, random);
-            let Fault::KillLeader { death, .. } = fault else { return fault };
-            let other_name = if death == KillMode::Process { "power-cut" } else { "kill" };
+            let Fault::KillLeader { mode, .. } = fault else { return fault };
+            let other_name = if mode == KillMode::Process { "power-cut" } else { "kill" };
             if self.name != other_name {
                 return fault;
             }
@@ -362,7 +362,7 @@ mod tests {
         assert_eq!(values(Setting::ClusterVersion), [1, 2, 3, 4, 5].into());
         assert_eq!(values(Setting::ClientsTimes), [2, 4, 8].into());
         assert!(!values(Setting::PatienceMs).is_empty());
-        let entries = all.iter().flat_map(Knobs::buggify_points);
+        let entries = all.iter().flat_map(|knobs| &knobs.buggify);
         let places = BTreeSet::from_iter(entries.filter(|it| it.starts_with("node/key-by-key")));
         assert!(50 < places.len() && places.contains(&"node/key-by-key".to_owned()));
     }

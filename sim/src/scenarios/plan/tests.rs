@@ -38,7 +38,7 @@ fn every_fault_meets_every_mode_on_both_algorithms() {
         }
     }
     turns.retain(|_, turns| turns.len() < 6);
-    assert_eq!(turns, [("flush-lies", [1, 2, 4, 5].into())].into());
+    assert_eq!(turns, [("lost-flush", [1, 2, 4, 5].into())].into());
 }
 
 #[test]
@@ -78,7 +78,7 @@ fn only_the_victim_loses_flushed_data() {
         for planned in &plan.faults {
             if let Fault::Wipe { node, .. }
             | Fault::Rot { node, .. }
-            | Fault::FlushLies { node, .. }
+            | Fault::LostFlush { node, .. }
             | Fault::DiskErrors { node, .. } = planned.fault
             {
                 assert_eq!(node, plan.victim, "seed {}", plan.seed);
@@ -92,7 +92,7 @@ fn only_the_victim_loses_flushed_data() {
 /// are `split-snapshot`, which needs large snapshots, and the benchmark scenario.
 #[test]
 fn some_runs_compress_and_encrypt() {
-    let large = Scenario::Series(FaultScript::SplitSnapshot);
+    let large = Scenario::Script(FaultScript::SplitSnapshot);
     let is_ordinary = |scenario: &&Scenario| ![large, Scenario::Standard].contains(*scenario);
     for scenario in Scenario::ALL.iter().filter(is_ordinary) {
         let mut counts = BTreeMap::new();
@@ -129,7 +129,7 @@ fn some_clients_run_flushdb() {
     let flushed: Vec<Plan> = plans(Scenario::Swarm).filter(|plan| plan.knobs.flushes).collect();
     assert!((12..50).contains(&flushed.len()), "{}", flushed.len());
     for Plan { knobs, .. } in flushed {
-        assert!(!(knobs.ranges || knobs.pipelines || knobs.tallies || knobs.renewals));
+        assert!(!(knobs.ranges || knobs.pipelines || knobs.counters || knobs.renewals));
         assert!(knobs.timed_keys == 0 && !knobs.redirect);
     }
 }

@@ -33,7 +33,7 @@ impl Trigger {
         covers(self.on, probe.name())
     }
 
-    /// Returns whether this entry of `Knobs::buggify_points` stands for a trigger.
+    /// Returns whether this entry of `Knobs::buggify` stands for a trigger.
     pub(super) fn is_entry(entry: &str) -> bool {
         Trigger::parse(entry).is_some()
     }
@@ -58,7 +58,7 @@ impl Knobs {
     }
 
     pub(crate) fn trigger_of(&self, fault: &Fault) -> Option<Trigger> {
-        let mut all = self.buggify_points().iter().filter_map(|entry| Trigger::parse(entry));
+        let mut all = self.buggify.iter().filter_map(|entry| Trigger::parse(entry));
         all.find(|(_, of)| of == fault).map(|(trigger, _)| trigger)
     }
 }
@@ -84,7 +84,7 @@ impl Fault {
     pub(crate) fn on_node(&self, node: usize) -> Fault {
         use crate::environment::fault::PartitionKind::Halves;
         match *self {
-            Fault::KillLeader { death, down } => Fault::Kill { node, death, down, again: None },
+            Fault::KillLeader { mode, down } => Fault::Kill { node, mode, down, again: None },
             Fault::TerminateLeader { down } => Fault::Terminate { node, down },
             Fault::PauseLeader { lasts } => Fault::Pause { node, lasts },
             Fault::SuspendLeader { lasts } => Fault::Suspend { node, lasts },

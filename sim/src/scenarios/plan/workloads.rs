@@ -22,7 +22,7 @@ pub(super) fn select(plan: &mut Plan, random: &Random, is_unscripted: bool) {
     let has_memory = |bytes_min: u64| bytes_min <= plan.knobs.memory_bytes;
     plan.knobs.ranges = has_memory(IN_MEMORY_BYTES_MIN) && one_in(4, "ranges 823");
     plan.knobs.pipelines = has_memory(PIPELINES_BYTES_MIN) && one_in(6, "pipelines 416");
-    plan.knobs.tallies = has_memory(IN_MEMORY_BYTES_MIN) && one_in(8, "tallies 119");
+    plan.knobs.counters = has_memory(IN_MEMORY_BYTES_MIN) && one_in(8, "tallies 119");
     plan.knobs.renewals = one_in(8, "renewals 1993");
     plan.knobs.redirect = one_in(8, "redirect 1");
     plan.knobs.reconfigured = one_in(4, "reconfigured 641942");

@@ -144,10 +144,10 @@ pub(super) fn may_lose_data(plan: &Plan) -> bool {
             Fault::Wipe { .. }
                 | Fault::Readmit { .. }
                 | Fault::Rot { .. }
-                | Fault::DiskLies { .. }
+                | Fault::BadReads { .. }
                 | Fault::DiskErrors { .. }
-                | Fault::FlushLies { .. }
-                | Fault::Series { .. }
+                | Fault::LostFlush { .. }
+                | Fault::Script { .. }
         )
     })
 }

@@ -124,8 +124,8 @@ fn few_commands(all: &[&DecisionRecord], count: usize, random: &mut Random) -> V
         let longest = (0..requests.len()).max_by_key(|place| requests[*place].request_count());
         let record = &mut requests[longest.expect("the list is not empty")];
         let index = random.below(record.request_count() as u64) as usize;
-        match record.op().and_then(|op| op.without(index)) {
-            Some(shorter) => record.set_op(Some(shorter)),
+        match record.op.as_ref().and_then(|op| op.without(index)) {
+            Some(shorter) => record.op = Some(shorter),
             None => drop(requests.remove(0)),
         }
     }
@@ -194,7 +194,7 @@ pub(super) fn widen_race_windows(knobs: &mut Knobs, random: &mut Random) {
     knobs.link.latency_us = knobs.link.latency_us.max(*random.pick(&[0, 0, 0, 5_000]));
     if random.coin() {
         let mut added = buggify::names();
-        added.retain(|name| !knobs.buggify_points().contains(name) && random.coin());
-        knobs.buggify_points_mut().extend(added);
+        added.retain(|name| !knobs.buggify.contains(name) && random.coin());
+        knobs.buggify.extend(added);
     }
 }

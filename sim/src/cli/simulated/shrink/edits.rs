@@ -58,12 +58,12 @@ pub(super) fn shorter_pipelines(repro: &Repro) -> impl Iterator<Item = Repro> + 
     let repro = repro.clone();
     let mut edits = Vec::new();
     for (place, record) in repro.requests.iter().flatten().enumerate() {
-        let shorter = (0..).map_while(|index| record.op()?.without(index));
+        let shorter = (0..).map_while(|index| record.op.as_ref()?.without(index));
         edits.extend(shorter.map(|op| (place, op)));
     }
     edits.into_iter().filter_map(move |(place, op)| {
         let mut shorter = repro.clone();
-        shorter.requests.as_mut()?[place].set_op(Some(op));
+        shorter.requests.as_mut()?[place].op = Some(op);
         Some(shorter)
     })
 }
@@ -74,9 +74,9 @@ pub(super) fn with_valid_guarantees(mut repro: Repro) -> Repro {
     if repro.oracle.as_deref().is_some_and(is_liveness_oracle) {
         repro.requests = None;
     } else if let Some(written) = &mut repro.plan.written {
-        let unled_max =
-            written.promises.unled_max.filter(|_| repro.oracle.as_deref() == Some("leaders"));
-        written.promises = Guarantees { unled_max, ..Guarantees::default() };
+        let leaderless_max =
+            written.promises.leaderless_max.filter(|_| repro.oracle.as_deref() == Some("leaders"));
+        written.promises = Guarantees { leaderless_max, ..Guarantees::default() };
     }
     repro
 }
@@ -87,13 +87,13 @@ pub(super) fn without_guarantees(mut repro: Repro) -> Repro {
     repro
 }
 
-/// Keeps the `unled_max` guarantee only for the original cluster and a prefix of its faults.
+/// Keeps the `leaderless_max` guarantee only for the original cluster and a prefix of its faults.
 /// Another combination may have no quorum.
 pub(super) fn with_guarantees_of(found: &Plan, mut repro: Repro) -> Repro {
     let plan = &mut repro.plan;
     let is_same = plan.node_count == found.node_count && found.faults.starts_with(&plan.faults);
     if let Some(written) = plan.written.as_mut().filter(|_| !is_same) {
-        written.promises.unled_max = None;
+        written.promises.leaderless_max = None;
     }
     repro
 }

@@ -46,8 +46,8 @@ fn remove_one(requests: &mut Vec<DecisionRecord>, random: &mut Random) {
     let place = random.below(requests.len() as u64) as usize;
     let record = &mut requests[place];
     let index = random.below(record.request_count().max(1) as u64) as usize;
-    match record.op().and_then(|op| op.without(index)) {
-        Some(shorter) => record.set_op(Some(shorter)),
+    match record.op.as_ref().and_then(|op| op.without(index)) {
+        Some(shorter) => record.op = Some(shorter),
         None => drop(requests.remove(place)),
     }
 }
@@ -67,10 +67,13 @@ fn replace_one(requests: &mut [DecisionRecord], large: &Repro, random: &mut Rand
     }
     let other = *random.pick(&others);
     // No value may be written twice.
-    if !requests.iter().any(|record| (&record.steps, record.op()) == (&other.steps, other.op())) {
+    if !requests
+        .iter()
+        .any(|record| (&record.steps, record.op.as_ref()) == (&other.steps, other.op.as_ref()))
+    {
         let record = &mut requests[place];
         (record.shape, record.steps) = (other.shape, other.steps.clone());
-        record.set_op(other.op().cloned());
+        record.op = other.op.clone();
     }
 }
 

@@ -341,7 +341,7 @@ impl Need {
                 at += Duration::from_millis(random.below(300));
                 let down = Duration::from_millis(random.between(10, 500));
                 let fault =
-                    Fault::Kill { node: plan.victim, death: KillMode::Process, down, again: None };
+                    Fault::Kill { node: plan.victim, mode: KillMode::Process, down, again: None };
                 plan.faults.push(Planned { at, fault });
             }
             SmallSteps => knobs.enable_everywhere("node/key-by-key"),
