@@ -2,6 +2,7 @@
 //! interpreting the result as a command must not panic.
 #![no_main]
 
+use evenkeel_node::command::Invocation;
 use evenkeel_wire::command;
 use evenkeel_wire::resp::{Limits, Parse, Parser, parse};
 use libfuzzer_sys::fuzz_target;
@@ -29,6 +30,7 @@ fn outcome(parsed: Parse<'_>) -> Option<Outcome> {
             assert!(0 < arguments.count() && arguments.count() <= LIMITS.argument_count_max);
             // Any result is fine as long as it does not panic.
             let _ = command::parse(&arguments).map_err(|error| error.to_string());
+            let _ = Invocation::parse(arguments.list(0));
             let words = arguments.iter().map(<[u8]>::to_vec).collect();
             Some(Outcome::Command(words, consumed))
         }

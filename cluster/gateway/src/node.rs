@@ -10,69 +10,41 @@ use evenkeel_node::api::{
 };
 use evenkeel_node::command::{Invocation, Statement};
 use evenkeel_node::node::Node;
-use evenkeel_wire::arguments::Arguments;
-use evenkeel_wire::command::{Command, OwnedCommand};
 
-use crate::service::{Call, PendingOperation, PendingResult, PendingWatch, ReplyWriter, Service};
+use crate::service::{PendingOperation, PendingResult, PendingWatch, ReplyWriter, Service};
 
 impl Service for Node {
-    fn execute(
-        self: &Rc<Self>,
-        keyspace: u8,
-        arguments: &Arguments<'_>,
-        command: &Command<'_>,
-        order: &PipelineOrder,
-    ) -> Execution {
-        Node::execute(self, keyspace, arguments, command, order)
-    }
-
-    fn reply_size(&self, keyspace: u8, command: &Command<'_>) -> usize {
-        Node::reply_size(self, keyspace, command)
-    }
-
-    fn execute_into(
-        self: &Rc<Self>,
-        keyspace: u8,
-        arguments: &Arguments<'_>,
-        _command: &Command<'_>,
-        order: &PipelineOrder,
-        writer: ReplyWriter<'_>,
-    ) -> bool {
-        let Some(Ok(command)) = Invocation::parse(arguments.list(0)) else { return false };
-        self.start_command_into(keyspace, (&command, arguments), order, writer)
-    }
-
     fn start_command(
         self: &Rc<Self>,
         keyspace: u8,
-        call: Call<'_>,
+        command: &Invocation<'_>,
         order: &PipelineOrder,
     ) -> Execution {
-        self.invoke(keyspace, call.0, order)
+        self.invoke(keyspace, command, order)
     }
 
     #[inline]
     fn start_in_slice(
         self: &Rc<Self>,
         keyspace: u8,
-        call: Call<'_>,
+        command: &Invocation<'_>,
         order: &PipelineOrder,
     ) -> Started {
-        self.start_data_command(keyspace, call.0, order)
+        self.start_data_command(keyspace, command, order)
     }
 
     #[inline]
     fn start_command_into(
         self: &Rc<Self>,
         keyspace: u8,
-        (command, _): Call<'_>,
+        command: &Invocation<'_>,
         order: &PipelineOrder,
         writer: ReplyWriter<'_>,
     ) -> bool {
         self.reply_at_once(keyspace, command, order, writer.protocol, writer.output)
     }
 
-    fn estimate_reply(self: &Rc<Self>, keyspace: u8, (command, _): Call<'_>) -> usize {
+    fn estimate_reply(&self, keyspace: u8, command: &Invocation<'_>) -> usize {
         self.reply_size_of(keyspace, command)
     }
 
@@ -93,16 +65,6 @@ impl Service for Node {
 
     fn warm(&self, hints: &[Hint]) {
         Node::warm(self, hints);
-    }
-
-    fn transaction(
-        self: &Rc<Self>,
-        keyspace: u8,
-        commands: Vec<OwnedCommand>,
-        watches: &[Watched],
-        order: &PipelineOrder,
-    ) -> Execution {
-        Node::transaction(self, keyspace, commands, watches, order)
     }
 
     fn watch(

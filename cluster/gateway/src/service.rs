@@ -18,8 +18,6 @@ use evenkeel_node::api::{
 };
 use evenkeel_node::command::{Invocation, Statement};
 use evenkeel_node::node::Node;
-use evenkeel_wire::arguments::Arguments;
-use evenkeel_wire::command::{Command, OwnedCommand, parse};
 use evenkeel_wire::error::{ErrorKind, RequestError};
 use evenkeel_wire::reply::{Protocol, Reply};
 
@@ -32,10 +30,6 @@ pub type PendingOperation = Pin<Box<dyn Future<Output = Result<Operated, String>
 /// Resolves to the result of a request about a keyspace.
 pub type PendingResult<T> = Pin<Box<dyn Future<Output = Result<T, RequestError>>>>;
 
-/// A data command, and the request in which it came.
-#[doc(hidden)]
-pub type Call<'a> = (&'a Invocation<'a>, &'a Arguments<'a>);
-
 /// Lets the service encode a reply directly, without building a `Reply`.
 #[derive(Debug)]
 pub struct ReplyWriter<'a> {
@@ -47,37 +41,38 @@ pub struct ReplyWriter<'a> {
 
 /// The backend that executes data and admin commands for the gateway.
 pub trait Service: 'static {
-    /// Executes a data command immediately or starts it asynchronously. Never blocks. `command` is
-    /// the parsed form of `arguments`.
-    fn execute(
+    /// Executes a data command immediately or starts it asynchronously. Never blocks.
+    fn start_command(
         self: &Rc<Self>,
         keyspace: u8,
-        arguments: &Arguments<'_>,
-        command: &Command<'_>,
+        command: &Invocation<'_>,
         order: &PipelineOrder,
     ) -> Execution;
 
-    /// Fast path that the gateway tries before `execute`. If the command can complete immediately
-    /// and benefits from skipping `Reply`, executes it, writes exactly one reply and returns true.
-    /// Otherwise does nothing and returns false.
-    fn execute_into(
+    /// Like `start_command`, but the command may get a ticket instead of a future.
+    fn start_in_slice(
         self: &Rc<Self>,
         keyspace: u8,
-        arguments: &Arguments<'_>,
-        command: &Command<'_>,
+        command: &Invocation<'_>,
+        order: &PipelineOrder,
+    ) -> Started {
+        self.start_command(keyspace, command, order).into()
+    }
+
+    /// Fast path that the gateway tries first. If the command can complete immediately and benefits
+    /// from skipping `Reply`, executes it, writes exactly one reply and returns true. Otherwise does
+    /// nothing and returns false.
+    fn start_command_into(
+        self: &Rc<Self>,
+        keyspace: u8,
+        command: &Invocation<'_>,
         order: &PipelineOrder,
         writer: ReplyWriter<'_>,
-    ) -> bool {
-        let _unused = (keyspace, arguments, command, order, writer);
-        false
-    }
+    ) -> bool;
 
     /// Estimates the size of a data command's reply, in bytes. The estimate counts against the
     /// pipeline limits while the command is in flight.
-    fn reply_size(&self, keyspace: u8, command: &Command<'_>) -> usize {
-        let _unused = (keyspace, command);
-        0
-    }
+    fn estimate_reply(&self, keyspace: u8, command: &Invocation<'_>) -> usize;
 
     /// Returns the prefetch hint for a key of an upcoming command, or `None` if prefetching would
     /// not help. Must be cheap and read only the key.
@@ -91,77 +86,15 @@ pub trait Service: 'static {
         let _unused = hints;
     }
 
-    /// Starts a transaction, which executes all commands or none. If a watched key has changed, the
-    /// reply is `NullArray`. All commands are data commands and have been parsed successfully
-    /// before.
-    fn transaction(
-        self: &Rc<Self>,
-        keyspace: u8,
-        commands: Vec<OwnedCommand>,
-        watches: &[Watched],
-        order: &PipelineOrder,
-    ) -> Execution;
-
-    /// Starts a data command that is bound to its row. The gateway calls only this method and the
-    /// next four for data commands; by default they call those above.
-    #[doc(hidden)]
-    fn start_command(
-        self: &Rc<Self>,
-        keyspace: u8,
-        (command, arguments): Call<'_>,
-        order: &PipelineOrder,
-    ) -> Execution {
-        match (parse(arguments), self.node()) {
-            (Ok(parsed), _) => self.execute(keyspace, arguments, &parsed, order),
-            (_, Some(node)) => node.invoke(keyspace, command, order),
-            (Err(error), None) => Execution::Done(Reply::error(error.to_string())),
-        }
-    }
-
-    /// Like `start_command`, but the command may get a ticket instead of a future.
-    #[doc(hidden)]
-    fn start_in_slice(
-        self: &Rc<Self>,
-        keyspace: u8,
-        call: Call<'_>,
-        order: &PipelineOrder,
-    ) -> Started {
-        self.start_command(keyspace, call, order).into()
-    }
-
-    #[doc(hidden)]
-    fn start_command_into(
-        self: &Rc<Self>,
-        keyspace: u8,
-        (_, arguments): Call<'_>,
-        order: &PipelineOrder,
-        writer: ReplyWriter<'_>,
-    ) -> bool {
-        parse(arguments).is_ok_and(|it| self.execute_into(keyspace, arguments, &it, order, writer))
-    }
-
-    #[doc(hidden)]
-    fn estimate_reply(self: &Rc<Self>, keyspace: u8, (command, arguments): Call<'_>) -> usize {
-        let of_node = |_| self.node().map_or(0, |node| node.reply_size_of(keyspace, command));
-        parse(arguments).map_or_else(of_node, |parsed| self.reply_size(keyspace, &parsed))
-    }
-
-    #[doc(hidden)]
+    /// Starts a transaction, which executes all statements or none. If a watched key has changed, the
+    /// reply is `NullArray`.
     fn start_statements(
         self: &Rc<Self>,
         keyspace: u8,
         statements: Vec<Statement>,
         watches: &[Watched],
         order: &PipelineOrder,
-    ) -> Execution {
-        if let Some(node) =
-            self.node().filter(|_| statements.iter().any(|it| !matches!(it, Statement::Command(_))))
-        {
-            return node.start_transaction(keyspace, statements, watches, order);
-        }
-        let commands = statements.iter().map(|it| OwnedCommand { arguments: it.encode() });
-        self.transaction(keyspace, commands.collect(), watches, order)
-    }
+    ) -> Execution;
 
     /// Reads the current versions of `keys` for `WATCH`.
     fn watch(

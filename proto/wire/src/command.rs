@@ -1,13 +1,12 @@
 //! The parsed form of a command: typed, validated, and borrowing from its arguments.
 //!
-//! Equivalent commands share a variant. For example, `INCR`, `DECR` and `DECRBY` all parse to
-//! `IncrBy`. Times are converted to milliseconds.
+//! Times are converted to milliseconds.
 //!
 //! **Invariant.** A `Command` returned by the parser has a valid combination of options.
 
 use core::ops::Bound;
 
-use crate::arguments::{List, Pairs};
+use crate::arguments::List;
 
 mod administration;
 mod error;
@@ -23,227 +22,13 @@ pub use administration::{
 };
 pub use error::CommandError;
 pub use owned::OwnedCommand;
-pub use parse::{parse, parse_as, recognise};
+pub use parse::parse;
 
 /// A parsed client command.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Command<'a> {
-    // Strings.
-    /// `GET`.
-    Get {
-        /// The key.
-        key: &'a [u8],
-    },
-    /// `SET`, `SETEX`, `PSETEX`, `GETSET`. With `options.get`, the reply is the old value or null.
-    /// Otherwise it is `OK`, or null if the condition failed.
-    Set {
-        /// The key.
-        key: &'a [u8],
-        /// The new value.
-        value: &'a [u8],
-        /// The condition, the expiry, and whether to return the old value.
-        options: SetOptions,
-    },
-    /// `SETNX`. Like `SET` with `NX`, but the reply is 1 or 0.
-    SetNx {
-        /// The key.
-        key: &'a [u8],
-        /// The new value.
-        value: &'a [u8],
-    },
-    /// `GETDEL`.
-    GetDel {
-        /// The key.
-        key: &'a [u8],
-    },
-    /// `GETEX`.
-    GetEx {
-        /// The key.
-        key: &'a [u8],
-        /// The change to the key's expiry.
-        expiry: Expiry,
-    },
-    /// `APPEND`. The reply is the new length.
-    Append {
-        /// The key.
-        key: &'a [u8],
-        /// The bytes to append.
-        value: &'a [u8],
-    },
-    /// `STRLEN`.
-    StrLen {
-        /// The key.
-        key: &'a [u8],
-    },
-    /// `GETRANGE`, `SUBSTR`. Both offsets are inclusive. Negative offsets count from the end.
-    GetRange {
-        /// The key.
-        key: &'a [u8],
-        /// Offset of the first byte.
-        start: i64,
-        /// Offset of the last byte.
-        end: i64,
-    },
-    /// `SETRANGE`. The reply is the new length.
-    SetRange {
-        /// The key.
-        key: &'a [u8],
-        /// Offset at which to write `value`. A shorter existing value is padded with zeros.
-        offset: u64,
-        /// The bytes to write.
-        value: &'a [u8],
-    },
-    /// `INCR`, `INCRBY`, `DECR`, `DECRBY`. The reply is the new value.
-    IncrBy {
-        /// The key.
-        key: &'a [u8],
-        /// The increment.
-        delta: i64,
-    },
-    /// `INCRBYFLOAT`. The reply is the new value, as a bulk string in both RESP2 and RESP3.
-    IncrByFloat {
-        /// The key.
-        key: &'a [u8],
-        /// The increment as the client sent it, checked to be a finite number.
-        delta: &'a [u8],
-    },
-    /// `MGET`.
-    MGet {
-        /// One or more keys.
-        keys: List<'a>,
-    },
-    /// `MSET`.
-    MSet {
-        /// One or more key-value pairs.
-        pairs: Pairs<'a>,
-    },
-    /// `MSETNX`. Sets all keys or none. The reply is 1 or 0.
-    MSetNx {
-        /// One or more key-value pairs.
-        pairs: Pairs<'a>,
-    },
-
-    // Keys.
-    /// `DEL`, `UNLINK`. The reply is the number of keys deleted.
-    Del {
-        /// One or more keys.
-        keys: List<'a>,
-    },
-    /// `EXISTS`. A key that is listed twice is counted twice.
-    Exists {
-        /// One or more keys.
-        keys: List<'a>,
-    },
-    /// `TOUCH`.
-    Touch {
-        /// One or more keys.
-        keys: List<'a>,
-    },
-    /// `EXPIRE`, `PEXPIRE`, `EXPIREAT`, `PEXPIREAT`. An expiry time in the past deletes the key.
-    /// The reply is 1 or 0.
-    Expire {
-        /// The key.
-        key: &'a [u8],
-        /// The new expiry time.
-        deadline: Deadline,
-        /// The condition under which the expiry is set.
-        condition: Option<ExpireCondition>,
-    },
-    /// `TTL`. The reply is in seconds, rounded. It is -1 if the key has no expiry and -2 if the key
-    /// does not exist.
-    Ttl {
-        /// The key.
-        key: &'a [u8],
-    },
-    /// `PTTL`. The reply is in milliseconds.
-    PTtl {
-        /// The key.
-        key: &'a [u8],
-    },
-    /// `EXPIRETIME`. The reply is in Unix seconds.
-    ExpireTime {
-        /// The key.
-        key: &'a [u8],
-    },
-    /// `PEXPIRETIME`. The reply is in Unix milliseconds.
-    PExpireTime {
-        /// The key.
-        key: &'a [u8],
-    },
-    /// `PERSIST`.
-    Persist {
-        /// The key.
-        key: &'a [u8],
-    },
-    /// `TYPE`. The reply is the name of the type, or `none`.
-    Type {
-        /// The key.
-        key: &'a [u8],
-    },
-    /// `RENAME`. Fails with `ERR no such key` if `from` does not exist.
-    Rename {
-        /// The source key.
-        from: &'a [u8],
-        /// The destination key. It is overwritten if it exists.
-        to: &'a [u8],
-    },
-    /// `RENAMENX`. The reply is 1 or 0.
-    RenameNx {
-        /// The source key.
-        from: &'a [u8],
-        /// The destination key. Nothing changes if it exists.
-        to: &'a [u8],
-    },
-    /// `COPY` within a keyspace. The reply is 1 or 0.
-    Copy {
-        /// The source key.
-        from: &'a [u8],
-        /// The destination key.
-        to: &'a [u8],
-        /// `REPLACE`: overwrite `to` if it exists.
-        replace: bool,
-        /// `DB`: the destination keyspace. The gateway rejects any keyspace other than the
-        /// connection's current one.
-        keyspace: Option<i64>,
-    },
-    /// `SCAN`.
-    Scan {
-        /// 0 to start a scan, or the cursor from the previous reply to continue it.
-        cursor: u64,
-        /// `MATCH`: return only keys that match this glob pattern.
-        pattern: Option<&'a [u8]>,
-        /// `COUNT`: a hint for the amount of work per call. At least 1.
-        count: u64,
-        /// `TYPE`: return only keys of this type (case-insensitive).
-        kind: Option<&'a [u8]>,
-    },
-    /// `KEYRANGE`: lists keys in byte order. Requires a keyspace with an ordered index.
-    KeyRange(KeyRange<'a>),
-    /// `KEYS`.
-    Keys {
-        /// A glob pattern.
-        pattern: &'a [u8],
-    },
-    /// `RANDOMKEY`.
-    RandomKey,
-    /// `DBSIZE`.
-    DbSize,
-    /// `FLUSHDB`: deletes all keys of the current keyspace.
-    FlushDb,
-    /// `FLUSHALL`: deletes all keys of every keyspace.
-    FlushAll,
-    /// `OBJECT`.
-    Object {
-        /// The subcommand.
-        question: ObjectQuery,
-        /// The key.
-        key: &'a [u8],
-    },
-    /// `MEMORY USAGE`. The reply is a size in bytes, or null if the key does not exist.
-    MemoryUsage {
-        /// The key.
-        key: &'a [u8],
-    },
+    /// A command on data. A node parses its arguments with the functions in `options`.
+    Data,
 
     // Transactions.
     /// `MULTI`.
@@ -428,19 +213,6 @@ pub struct KeyRange<'a> {
     pub count: usize,
     /// `WITHVALUES`: return each key followed by its value.
     pub with_values: bool,
-}
-
-/// The subcommand of `OBJECT`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ObjectQuery {
-    /// `ENCODING`.
-    Encoding,
-    /// `FREQ`.
-    Frequency,
-    /// `IDLETIME`.
-    IdleTime,
-    /// `REFCOUNT`.
-    ReferenceCount,
 }
 
 /// Arguments of `HELLO`.

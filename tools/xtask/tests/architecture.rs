@@ -188,7 +188,7 @@ fn files_are_short() {
 #[test]
 fn a_let_binds_one_value() {
     let mut violations = Vec::new();
-    for (name, text) in files(".rs").into_iter().filter(|(name, _)| !name.contains("compat")) {
+    for (name, text) in files(".rs") {
         violations.extend(tuple_lets(&text).iter().map(|line| format!("{name}:{line}")));
     }
     assert!(violations.is_empty(), "write one `let` for each value: {violations:#?}");

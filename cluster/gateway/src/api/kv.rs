@@ -8,8 +8,9 @@ use evenkeel_node::api::{
     Execution, ItemCommand, ItemCondition, ItemReply, Mode, PipelineOrder, VersionedCommand,
     VersionedExpiry,
 };
+use evenkeel_node::command::Invocation;
 use evenkeel_node::command::REPLY_SIZE_MAX;
-use evenkeel_wire::command::Command;
+use evenkeel_wire::arguments::Arguments;
 use evenkeel_wire::limits::KEY_SIZE_MAX;
 use evenkeel_wire::reply::Reply;
 use futures_util::future::join_all;
@@ -230,7 +231,10 @@ impl Call {
     fn result_size(&self, keyspace: u8, operation: &BatchOperation) -> usize {
         match operation {
             BatchOperation::Get { key } if key.len() <= KEY_SIZE_MAX => {
-                self.origin.shared.service.reply_size(keyspace, &Command::Get { key })
+                let words: [&[u8]; 2] = [b"GET", key];
+                let arguments = Arguments::from_slices(&words);
+                let get = Invocation::parse(arguments.list(0)).and_then(|parsed| parsed.ok());
+                get.map_or(0, |get| self.origin.shared.service.reply_size_of(keyspace, &get))
             }
             _ => 0,
         }

@@ -90,7 +90,7 @@ impl Call {
         traffic::observe(shared, client, keyspace, (row, parsed), arguments);
 
         let mut reservation = self.reservation();
-        let size = parsed.reply_size((row, arguments), &shared.service, keyspace);
+        let size = parsed.reply_size(row, &shared.service, keyspace);
         reservation
             .grow(size.min(REPLY_SIZE_MAX))
             .await

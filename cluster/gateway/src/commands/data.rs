@@ -4,7 +4,6 @@ use std::rc::Rc;
 
 use evenkeel_node::api::{Execution, PendingReply, Started, Ticket};
 use evenkeel_node::command::{AllKeys, BlockingPop, Invocation, OwnedInvocation, STRING_SIZE_MAX};
-use evenkeel_wire::arguments::Arguments;
 use evenkeel_wire::reply::Protocol;
 use futures_util::FutureExt;
 
@@ -60,7 +59,6 @@ pub(crate) fn start_in_slice<S: Service>(
         }
     }
 
-    let call = (command, ctx.arguments);
     if command.has_key_patterns()
         || tracking::origin(ctx).is_some()
             && command.is_write()
@@ -70,13 +68,15 @@ pub(crate) fn start_in_slice<S: Service>(
     {
         let mut exec = Exec::default();
         exec.add_data(ctx, command.into_owned());
-        return DataOutcome::Other(exec.start_single(ctx, service.estimate_reply(keyspace, call)));
+        return DataOutcome::Other(
+            exec.start_single(ctx, service.estimate_reply(keyspace, command)),
+        );
     }
 
     let adapts = command.is_on_collections() && ctx.session.protocol == Protocol::Resp3;
-    match delayed.unwrap_or_else(|| service.start_in_slice(keyspace, call, &ctx.session.order)) {
+    match delayed.unwrap_or_else(|| service.start_in_slice(keyspace, command, &ctx.session.order)) {
         Started::Sliced(ticket) if !adapts && !command.is_transfer() => {
-            DataOutcome::Sliced { ticket, reply_size: service.estimate_reply(keyspace, call) }
+            DataOutcome::Sliced { ticket, reply_size: service.estimate_reply(keyspace, command) }
         }
         started => DataOutcome::Other(to_outcome(ctx, command, started.into(), adapts)),
     }
@@ -107,7 +107,7 @@ fn to_outcome<S: Service>(
             if adapts {
                 reply = Box::pin(reply.map(|reply| row.reply_for_resp3(reply)));
             }
-            let reply_size = service.estimate_reply(keyspace, (command, ctx.arguments));
+            let reply_size = service.estimate_reply(keyspace, command);
             Outcome::Pending { reply, reply_size }
         }
     }
@@ -124,8 +124,7 @@ pub(super) fn read_later<S: Service>(
     let order = ctx.session.order.clone();
     Box::pin(async move {
         let command = &owned.borrowed();
-        let arguments = &Arguments::from_bytes(owned.arguments());
-        let execution = shared.service.start_command(keyspace, (command, arguments), &order);
+        let execution = shared.service.start_command(keyspace, command, &order);
         filter_keys(&shared, &client, keyspace, command, execution).reply().await
     })
 }

@@ -272,14 +272,9 @@ impl<'a, S: Service> Parsed<'a, S> {
     }
 
     /// Estimates the size of the reply, in bytes.
-    pub(crate) fn reply_size(
-        &self,
-        (row, arguments): (&Row<S>, &Arguments<'_>),
-        service: &Rc<S>,
-        keyspace: u8,
-    ) -> usize {
+    pub(crate) fn reply_size(&self, row: &Row<S>, service: &Rc<S>, keyspace: u8) -> usize {
         let Parsed::Data(command) = self else { return row.reply_size };
-        service.estimate_reply(keyspace, (command, arguments))
+        service.estimate_reply(keyspace, command)
     }
 }
 

@@ -184,7 +184,7 @@ pub(crate) fn queue<S: Service>(
 
     if !transaction.aborted {
         transaction.size += size;
-        transaction.reply_size += parsed.reply_size((row, arguments), service, keyspace);
+        transaction.reply_size += parsed.reply_size(row, service, keyspace);
         transaction.commands.push(match parsed {
             Parsed::Data(command) => Queued::Data(command.into_owned()),
             _ => Queued::Local(OwnedCommand::new(arguments)),

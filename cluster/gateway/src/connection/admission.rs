@@ -203,9 +203,7 @@ impl<S: Service> Connection<S> {
                 transaction.size + transaction.reply_size.min(REPLY_SIZE_MAX)
             }
             (_, Some(_)) => 0, // A queued command counts as input.
-            (parsed, None) => {
-                size + parsed.reply_size((row, arguments), &self.shared.service, session.keyspace)
-            }
+            (parsed, None) => size + parsed.reply_size(row, &self.shared.service, session.keyspace),
         }
     }
 }

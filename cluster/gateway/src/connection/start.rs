@@ -267,12 +267,11 @@ impl<S: Service> Connection<S> {
         request: &Request<'_>,
     ) -> bool {
         let service = &self.shared.service;
-        let call = (command, request.arguments);
         let is_done = self.replies.borrow_mut().write(|output| {
             let size_before = output.len();
             let writer = ReplyWriter { output, protocol: session.protocol };
             let is_done =
-                service.start_command_into(request.keyspace, call, &session.order, writer);
+                service.start_command_into(request.keyspace, command, &session.order, writer);
             self.finish_reply(request, size_before, output);
             is_done
         });

@@ -17,9 +17,8 @@ use evenkeel_node::api::{
     Operation, PipelineOrder, ScrubStatus, ShardState, SnapshotBegun, Topology, TopologyMember,
     TopologyShard, VersionedCommand, Watched,
 };
+use evenkeel_node::command::{Invocation, Statement};
 use evenkeel_runtime::sleep;
-use evenkeel_wire::arguments::Arguments;
-use evenkeel_wire::command::{self, Command, OwnedCommand};
 use evenkeel_wire::reply::{Reply, write_bulk};
 
 pub(crate) const SLOW: Duration = Duration::from_millis(20);
@@ -38,22 +37,23 @@ pub(crate) struct Fake {
 }
 
 impl Fake {
-    fn evaluate(&self, keyspace: u8, command: &Command<'_>) -> Reply {
+    fn evaluate(&self, keyspace: u8, command: &Invocation<'_>) -> Reply {
         let data = &mut self.data.borrow_mut()[usize::from(keyspace)];
         let mut put = |key: &[u8], value: Bytes| {
             self.version.set(self.version.get() + 1);
             data.insert(Bytes::copy_from_slice(key), (value, self.version.get()));
         };
-        match command {
-            Command::Get { key } => match data.get(*key) {
+        let words = Vec::from_iter(command.arguments.skip(1));
+        match (command.row.spec().name, &words[..]) {
+            ("get", [key]) => match data.get(*key) {
                 Some((value, _)) => Reply::Bulk(value.clone()),
                 None => Reply::Null,
             },
-            Command::Set { key, value, .. } => {
+            ("set", [key, value, ..]) => {
                 put(key, Bytes::copy_from_slice(value));
                 Reply::OK
             }
-            Command::IncrBy { key, delta } => {
+            ("incr", [key]) => {
                 let old = data.get(*key).map_or(Some(0), |(value, _)| {
                     std::str::from_utf8(value).ok()?.parse::<i64>().ok()
                 });
@@ -61,15 +61,15 @@ impl Fake {
                     return Reply::error("ERR value is not an integer or out of range");
                 };
                 self.version.set(self.version.get() + 1);
-                let value = Bytes::from((old + delta).to_string());
+                let value = Bytes::from((old + 1).to_string());
                 data.insert(Bytes::copy_from_slice(key), (value, self.version.get()));
-                Reply::Integer(old + delta)
+                Reply::Integer(old + 1)
             }
-            Command::Del { keys } => {
-                let removed = keys.iter().filter(|key| data.remove(*key).is_some()).count();
+            ("del", keys) => {
+                let removed = keys.iter().filter(|key| data.remove(**key).is_some()).count();
                 Reply::Integer(removed as i64)
             }
-            Command::DbSize => Reply::Integer(data.len() as i64),
+            ("dbsize", _) => Reply::Integer(data.len() as i64),
             _ => Reply::error("ERR unsupported by the fake"),
         }
     }
@@ -100,15 +100,14 @@ impl Fake {
 }
 
 impl Service for Fake {
-    fn execute(
+    fn start_command(
         self: &Rc<Self>,
         keyspace: u8,
-        arguments: &Arguments<'_>,
-        command: &Command<'_>,
+        command: &Invocation<'_>,
         order: &PipelineOrder,
     ) -> Execution {
         let reply = self.evaluate(keyspace, command);
-        let key = arguments.get(1).unwrap_or_default();
+        let key = command.arguments.get(1).unwrap_or_default();
         if key == b"served-by" {
             let served_by = if order.reads_replicas() { "a replica" } else { "the leader" };
             return Execution::Done(Reply::bulk(served_by));
@@ -120,29 +119,28 @@ impl Service for Fake {
         }
     }
 
-    fn execute_into(
+    fn start_command_into(
         self: &Rc<Self>,
         keyspace: u8,
-        _arguments: &Arguments<'_>,
-        command: &Command<'_>,
+        command: &Invocation<'_>,
         _order: &PipelineOrder,
         writer: ReplyWriter<'_>,
     ) -> bool {
-        let Command::Get { key } = command else { return false };
+        let Some(key) = command.as_get() else { return false };
         if keyspace != 1 {
             return false;
         }
         let data = &self.data.borrow()[1];
-        match data.get(*key) {
+        match data.get(key) {
             Some((value, _)) => write_bulk(value, writer.output),
             None => return false,
         }
         true
     }
 
-    fn reply_size(&self, keyspace: u8, command: &Command<'_>) -> usize {
-        let Command::Get { key } = command else { return 0 };
-        self.data.borrow()[usize::from(keyspace)].get(*key).map_or(0, |(value, _)| value.len())
+    fn estimate_reply(&self, keyspace: u8, command: &Invocation<'_>) -> usize {
+        let Some(key) = command.as_get() else { return 0 };
+        self.data.borrow()[usize::from(keyspace)].get(key).map_or(0, |(value, _)| value.len())
     }
 
     fn hint(&self, _keyspace: u8, key: &[u8]) -> Option<Hint> {
@@ -153,10 +151,10 @@ impl Service for Fake {
         self.prefetched.borrow_mut().push(hints.len());
     }
 
-    fn transaction(
+    fn start_statements(
         self: &Rc<Self>,
         keyspace: u8,
-        commands: Vec<OwnedCommand>,
+        statements: Vec<Statement>,
         watches: &[Watched],
         _order: &PipelineOrder,
     ) -> Execution {
@@ -166,10 +164,9 @@ impl Service for Fake {
         {
             return Execution::Done(Reply::NullArray);
         }
-        let replies = commands.iter().map(|owned| {
-            let arguments = owned.arguments();
-            let command = command::parse(&arguments).expect("parsed when it was queued");
-            self.evaluate(keyspace, &command)
+        let replies = statements.iter().map(|statement| {
+            let Statement::Command(command) = statement else { panic!("unsupported by the fake") };
+            self.evaluate(keyspace, &command.borrowed())
         });
         self.reply_later(b"slow", Reply::Array(replies.collect()))
     }

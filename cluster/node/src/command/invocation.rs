@@ -339,14 +339,6 @@ impl OwnedInvocation {
         OwnedInvocation::new(registry::find_for(List::of(&arguments)), arguments)
     }
 
-    /// Like `parse`, but leaves invalid arguments to the handler.
-    pub(super) fn unchecked(command: OwnedCommand) -> Option<OwnedInvocation> {
-        let arguments = List::of(&command.arguments);
-        let row = registry::find_for(arguments)?;
-        let added = row.check.and_then(|check| check(arguments.skip(1)).ok());
-        Some(OwnedInvocation::of_parts(row, command, row.properties | added.unwrap_or(0)))
-    }
-
     fn of_parts(
         row: &'static DataCommand,
         command: OwnedCommand,

@@ -13,9 +13,6 @@ use evenkeel_wire::reply::Reply;
 
 pub use self::blocking::BlockingPop;
 pub(crate) use self::blocking::Wanted;
-pub use self::compat::{
-    Access, Outcome, Write, access, check_limits, evaluate, is_use, key_permissions, keys,
-};
 pub use self::handlers::all_keys::AllKeys;
 pub use self::handlers::restore;
 pub(crate) use self::handlers::{leases, number, payload, string_pages, transfer};
@@ -27,7 +24,6 @@ pub use crate::evaluation::{Chunking, REPLY_SIZE_MAX, STRING_SIZE_MAX, Seen, Vie
 
 mod blocking;
 pub(crate) mod codec;
-pub(crate) mod compat;
 mod handlers;
 mod invocation;
 pub(crate) mod properties;

@@ -23,8 +23,6 @@ use crate::types::collection::Kind;
 #[doc(inline)]
 pub use evenkeel_wire::table::permissions::KeyPermissions;
 
-pub use super::compat::{Registered, all, find};
-
 /// More bytes than the name of any row has.
 const NAME_SIZE_MAX: usize = 32;
 

@@ -11,7 +11,6 @@ use evenkeel_wire::error::{ErrorKind, Outcome};
 use evenkeel_wire::reply::Reply;
 
 use super::Invocation;
-pub use super::compat::split;
 use crate::evaluation::{REPLY_SIZE_MAX, reply_too_large, value_size};
 
 /// The same text as in Redis. Cluster clients match on the error code in front of it.

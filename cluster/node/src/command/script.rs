@@ -13,7 +13,6 @@ use prost::Message as _;
 pub(crate) use self::listing::Listing;
 pub use self::rights::Rights;
 pub(crate) use self::server_commands::Subscriptions;
-pub use super::compat::command;
 
 mod host;
 mod listing;

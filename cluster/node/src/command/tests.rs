@@ -6,9 +6,11 @@ use std::collections::BTreeMap;
 
 use evenkeel_engine::limits::VALUE_SIZE_MAX;
 use evenkeel_wire::arguments::Arguments;
-use evenkeel_wire::command;
 
 use super::*;
+use crate::evaluation::{Done, Update};
+
+mod invalid_arguments;
 
 const NOW_MS: u64 = 1_700_000_000_000;
 
@@ -34,15 +36,11 @@ impl View for Keyspace {
 }
 
 impl Keyspace {
-    fn apply(&mut self, writes: Vec<Write<'_>>) {
-        for write in writes {
-            match write {
-                Write::Put { key, value, expires_at_ms } => {
-                    self.keys.insert(key.to_vec(), (value.into_owned(), expires_at_ms));
-                }
-                Write::Delete { key } => drop(self.keys.remove(key)),
-            }
-        }
+    fn apply(&mut self, Update { key, value, expires_at_ms, .. }: Update<'_>) {
+        match value {
+            Some(value) => self.keys.insert(key.to_vec(), (value.to_vec(), expires_at_ms)),
+            None => self.keys.remove(&key[..]),
+        };
     }
 
     /// Runs one command and returns its rendered reply. The line `at +500` sets the clock to
@@ -55,33 +53,30 @@ impl Keyspace {
         let words: Vec<Vec<u8>> = line.split(' ').map(unescape).collect();
         let words: Vec<&[u8]> = words.iter().map(|word| &word[..]).collect();
         let arguments = Arguments::from_slices(&words);
-        let command = match command::parse(&arguments) {
+        let command = match Invocation::parse(arguments.list(0)).expect(line) {
             Ok(command) => command,
             Err(error) => return render(&Reply::error(error.to_string())),
         };
         self.fetched.borrow_mut().clear();
         loop {
-            match evaluate(&command, self, *now_ms) {
-                Outcome::Done { reply, writes, reads } => {
-                    for write in &writes {
-                        let (Write::Put { key, .. } | Write::Delete { key }) = write;
-                        assert_eq!(access(&command), Access::Write, "{line}");
-                        assert!(keys(&command).any(|argument| argument == *key), "{line}");
-                    }
+            match command.evaluate(self, *now_ms) {
+                Ok(Done { reply, writes, reads, .. }) => {
+                    let is_named = |key: &[u8]| command.keys().any(|named| named == key);
+                    assert!(writes.iter().all(|write| command.is_write() && is_named(&write.key)));
                     assert!(
                         !reply.is_error() || writes.is_empty(),
                         "{line}: a failed command wrote"
                     );
-                    assert!(reads.iter().all(|(read, _)| keys(&command).any(|key| key == *read)));
-                    self.apply(writes);
+                    assert!(reads.iter().all(|(read, _)| is_named(read)));
+                    writes.into_iter().for_each(|write| self.apply(write));
                     return render(&reply);
                 }
-                Outcome::NeedValues { keys } => {
+                Err(keys) => {
                     assert!(self.on_disk, "{line}: {keys:?} are already in memory");
                     let mut fetched = self.fetched.borrow_mut();
                     for key in keys {
                         assert!(
-                            !fetched.iter().any(|other| other == key),
+                            !fetched.iter().any(|other| other[..] == key[..]),
                             "{line}: key requested twice"
                         );
                         fetched.push(key.to_vec());
@@ -496,14 +491,9 @@ fn memory_usage_counts_key_value_and_overhead() {
 fn the_read_set_has_only_the_keys_that_a_command_depends_on() {
     let reads = |line: &str| -> Vec<String> {
         let words: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
-        let arguments = Arguments::from_slices(&words);
-        let command = command::parse(&arguments).unwrap();
-        match evaluate(&command, &Keyspace::default(), NOW_MS) {
-            Outcome::Done { reads, .. } => {
-                reads.iter().map(|(key, _)| String::from_utf8(key.to_vec()).unwrap()).collect()
-            }
-            needs => panic!("{line}: {needs:?}"),
-        }
+        let command = OwnedInvocation::of(&words);
+        let reads = command.borrowed().evaluate(&Keyspace::default(), NOW_MS).expect(line).reads;
+        reads.iter().map(|(key, _)| String::from_utf8(key.to_vec()).unwrap()).collect()
     };
     let nothing: [&str; 0] = [];
     assert_eq!(reads("SET k v"), nothing);
@@ -525,10 +515,9 @@ fn a_command_requests_all_missing_values_at_once() {
         keyspace.keys.insert(key.into(), ("v".into(), 0));
     }
     let words: Vec<&[u8]> = "MGET b x a b".split(' ').map(str::as_bytes).collect();
-    let arguments = Arguments::from_slices(&words);
-    let command = command::parse(&arguments).unwrap();
-    let outcome = evaluate(&command, &keyspace, NOW_MS);
-    assert_eq!(outcome, Outcome::NeedValues { keys: vec![b"a", b"b"] });
+    let command = OwnedInvocation::of(&words);
+    let missing = command.borrowed().evaluate(&keyspace, NOW_MS).err().unwrap();
+    assert_eq!(missing, [&b"a"[..], b"b"]);
 }
 
 /// A view with a TTL jitter of 20 percent.
@@ -547,15 +536,10 @@ impl View for Jittered {
 fn expiry_of(line: &str) -> u64 {
     let words: Vec<Vec<u8>> = line.split(' ').map(unescape).collect();
     let words: Vec<&[u8]> = words.iter().map(|word| &word[..]).collect();
-    let arguments = Arguments::from_slices(&words);
-    let command = command::parse(&arguments).unwrap();
-    match evaluate(&command, &Jittered, NOW_MS) {
-        Outcome::Done { writes, .. } => match &writes[..] {
-            [Write::Put { expires_at_ms, .. }] => *expires_at_ms,
-            other => panic!("{line} writes {other:?}"),
-        },
-        Outcome::NeedValues { .. } => panic!("{line} needs values"),
-    }
+    let command = OwnedInvocation::of(&words);
+    let writes = command.borrowed().evaluate(&Jittered, NOW_MS).expect(line).writes;
+    assert_eq!(writes.len(), 1, "{line}");
+    writes[0].expires_at_ms
 }
 
 /// Jitter shortens relative TTLs uniformly by up to the configured percentage and never extends
@@ -581,13 +565,4 @@ fn ttl_jitter_is_uniform_and_bounded() {
     assert_eq!(expiry_of(&format!("SET key v PXAT {at_ms}")), at_ms);
     assert_eq!(expiry_of(&format!("PEXPIREAT key {at_ms}")), at_ms);
     assert_eq!(expiry_of("SET key v"), 0);
-}
-
-#[test]
-fn a_command_that_the_parser_would_refuse_still_has_its_keys() {
-    let invalid = command::Command::IncrByFloat { key: b"k", delta: b"x" };
-    assert_eq!(
-        (Vec::from_iter(keys(&invalid)), access(&invalid)),
-        (vec![&b"k"[..]], Access::Write)
-    );
 }

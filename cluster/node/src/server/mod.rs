@@ -42,7 +42,6 @@ mod admin;
 mod background;
 mod blocking;
 mod commands;
-mod compat;
 mod durable_state;
 mod field_expiry;
 mod frames;

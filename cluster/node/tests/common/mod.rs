@@ -8,12 +8,13 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use evenkeel_node::api::{Execution, KEYSPACE_DEFAULT, PipelineOrder};
+use evenkeel_node::command::{OwnedInvocation, Statement};
 use evenkeel_node::config::{
     ClusterConfig, ClusterMode, Endpoint, HISTORY_MAX, Member, NodeConfig, RETAINED_MAX,
 };
 use evenkeel_node::node::Node;
 use evenkeel_runtime as runtime;
-use evenkeel_wire::command::{OwnedCommand, parse};
+use evenkeel_wire::command::OwnedCommand;
 use evenkeel_wire::peer;
 use evenkeel_wire::reply::Reply;
 
@@ -94,9 +95,15 @@ pub(crate) fn begin(
     order: &PipelineOrder,
 ) -> impl Future<Output = Reply> + use<> {
     let words: Vec<&[u8]> = words.iter().map(|word| word.as_bytes()).collect();
-    let owned = OwnedCommand::of(&words);
-    let arguments = owned.arguments();
-    reply(node.execute(keyspace, &arguments, &parse(&arguments).unwrap(), order))
+    reply(node.parse_and_invoke(keyspace, &words, order))
+}
+
+pub(crate) fn invocation(command: OwnedCommand) -> OwnedInvocation {
+    OwnedInvocation::parse(command.arguments).unwrap()
+}
+
+pub(crate) fn statements(commands: impl IntoIterator<Item = OwnedCommand>) -> Vec<Statement> {
+    commands.into_iter().map(invocation).map(Statement::Command).collect()
 }
 
 /// Waits for the reply of a started command.

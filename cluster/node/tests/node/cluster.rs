@@ -12,7 +12,7 @@ use evenkeel_node::api::{Execution, KEYSPACE_CACHE, KEYSPACE_DEFAULT, PipelineOr
 use evenkeel_node::config::{ClusterConfig, NodeConfig};
 use evenkeel_node::node::Node;
 use evenkeel_runtime as runtime;
-use evenkeel_wire::command::{OwnedCommand, parse};
+use evenkeel_wire::command::OwnedCommand;
 use evenkeel_wire::reply::Reply;
 
 use crate::common::{cluster, config, run, run_in, serving};
@@ -81,10 +81,7 @@ fn pipelined_writes_to_a_key_keep_their_order() {
 /// Starts a pipelined command and runs it in a background task.
 fn begin(node: &Rc<Node>, order: &PipelineOrder, words: &[&str]) -> runtime::Task<Reply> {
     let words: Vec<&[u8]> = words.iter().map(|word| word.as_bytes()).collect();
-    let owned = OwnedCommand::of(&words);
-    let arguments = owned.arguments();
-    let command = parse(&arguments).unwrap();
-    let execution = node.execute(KEYSPACE_DEFAULT, &arguments, &command, order);
+    let execution = node.parse_and_invoke(KEYSPACE_DEFAULT, &words, order);
     runtime::spawn(async {
         match execution {
             Execution::Done(reply) => reply,
@@ -101,12 +98,11 @@ fn a_fast_path_read_does_not_overtake_flushall() {
         serving(&[&node]).await;
         assert_eq!(run(&node, &["SET", "key", "value"]).await, Reply::OK);
         let order = PipelineOrder::new();
-        let read = || node.get_now(b"key", &order, |value| value.map(<[u8]>::to_vec));
+        let read =
+            || node.fast_get(KEYSPACE_DEFAULT, b"key", &order, |value| value.map(<[u8]>::to_vec));
         assert_eq!(read(), Some(Some(b"value".to_vec())));
-        let owned = OwnedCommand::of(&[b"FLUSHALL"]);
-        let arguments = owned.arguments();
-        let command = parse(&arguments).unwrap();
-        let flushall = node.execute(KEYSPACE_DEFAULT, &arguments, &command, &order);
+        let words: [&[u8]; _] = [b"FLUSHALL"];
+        let flushall = node.parse_and_invoke(KEYSPACE_DEFAULT, &words, &order);
         assert_eq!(read(), None, "the read must wait for FLUSHALL");
         let Execution::Pending(flushall) = flushall else { panic!("FLUSHALL must be pending") };
         assert_eq!(flushall.await, Reply::OK);
@@ -407,10 +403,7 @@ fn the_cache_keyspace_is_local_and_separate() {
         let order = PipelineOrder::new();
         let in_cache = |words: &[&str]| {
             let words: Vec<&[u8]> = words.iter().map(|word| word.as_bytes()).collect();
-            let owned = OwnedCommand::of(&words);
-            let arguments = owned.arguments();
-            let command = parse(&arguments).unwrap();
-            match node.execute(KEYSPACE_CACHE, &arguments, &command, &order) {
+            match node.parse_and_invoke(KEYSPACE_CACHE, &words, &order) {
                 Execution::Done(reply) => reply,
                 Execution::Pending(_) => panic!("a cache without a disk tier replies immediately"),
             }
@@ -505,7 +498,12 @@ async fn watch(node: &Rc<Node>, keyspace: u8, key: &'static str) -> Vec<Watched>
 async fn exec(node: &Rc<Node>, keyspace: u8, watches: &[Watched]) -> Reply {
     let key: &[u8] = &watches[0].key;
     let commands = vec![OwnedCommand::of(&[b"SET", key, b"mine"])];
-    match node.transaction(keyspace, commands, watches, &PipelineOrder::new()) {
+    match node.start_transaction(
+        keyspace,
+        crate::common::statements(commands),
+        watches,
+        &PipelineOrder::new(),
+    ) {
         Execution::Done(reply) => reply,
         Execution::Pending(reply) => reply.await,
     }

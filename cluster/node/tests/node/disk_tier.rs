@@ -12,7 +12,7 @@ use evenkeel_node::command::scan;
 use evenkeel_node::config::{CacheDisk, ClusterConfig};
 use evenkeel_node::node::Node;
 use evenkeel_runtime as runtime;
-use evenkeel_wire::command::{OwnedCommand, parse};
+use evenkeel_wire::command::OwnedCommand;
 use evenkeel_wire::reply::Reply;
 
 use crate::common::slow::SlowDisk;
@@ -119,9 +119,7 @@ async fn begin(node: &Rc<Node>, command: &str) -> runtime::Task<Reply> {
 fn pipeline(node: &Rc<Node>, order: &PipelineOrder, commands: &[&str]) -> Vec<PendingReply> {
     let start = |words: &&str| -> PendingReply {
         let words: Vec<&[u8]> = words.split(' ').map(str::as_bytes).collect();
-        let owned = OwnedCommand::of(&words);
-        let arguments = owned.arguments();
-        match node.execute(KEYSPACE_CACHE, &arguments, &parse(&arguments).unwrap(), order) {
+        match node.parse_and_invoke(KEYSPACE_CACHE, &words, order) {
             Execution::Done(reply) => Box::pin(std::future::ready(reply)),
             Execution::Pending(reply) => reply,
         }
@@ -288,7 +286,12 @@ fn commands_see_all_keys_even_if_they_exceed_memory() {
         let mut commands: Vec<OwnedCommand> =
             (0..100).map(|key| words(&format!("GET k{key}"))).collect();
         commands.push(words("SET k350 new"));
-        let replies = match node.transaction(KEYSPACE_CACHE, commands, &[], &PipelineOrder::new()) {
+        let replies = match node.start_transaction(
+            KEYSPACE_CACHE,
+            crate::common::statements(commands),
+            &[],
+            &PipelineOrder::new(),
+        ) {
             Execution::Done(reply) => reply,
             Execution::Pending(reply) => reply.await,
         };
@@ -358,12 +361,15 @@ fn reply_size_counts_values_read_from_disk() {
         fill(&node).await;
         let size = |key: &str| {
             let owned = OwnedCommand::of(&[b"STRLEN", key.as_bytes()]);
-            node.reply_size(KEYSPACE_CACHE, &parse(&owned.arguments()).unwrap())
+            node.reply_size_of(KEYSPACE_CACHE, &crate::common::invocation(owned).borrowed())
         };
         let newest = format!("k{}", KEY_COUNT - 1);
         assert_eq!([size("k100"), size(&newest), size("absent")], [1 << 20, 0, 0]);
         let blind_write = OwnedCommand::of(&[b"SET", b"k100", b"v"]);
-        assert_eq!(node.reply_size(KEYSPACE_CACHE, &parse(&blind_write.arguments()).unwrap()), 0);
+        assert_eq!(
+            node.reply_size_of(KEYSPACE_CACHE, &crate::common::invocation(blind_write).borrowed()),
+            0
+        );
     });
 }
 

@@ -8,7 +8,6 @@ use evenkeel_node::api::{Execution, KEYSPACE_DEFAULT, NodeStatus, PipelineOrder}
 use evenkeel_node::config::{ClusterMode, NodeConfig};
 use evenkeel_node::node::Node;
 use evenkeel_runtime as runtime;
-use evenkeel_wire::command::{OwnedCommand, parse};
 use evenkeel_wire::reply::Reply;
 
 use crate::common::{cluster, config, serving};
@@ -46,9 +45,7 @@ async fn wait_until_the_map_is_stable(nodes: &[Rc<Node>]) {
 
 fn begin(node: &Rc<Node>, order: &PipelineOrder, words: &[&str]) -> Execution {
     let words: Vec<&[u8]> = words.iter().map(|word| word.as_bytes()).collect();
-    let owned = OwnedCommand::of(&words);
-    let arguments = owned.arguments();
-    node.execute(KEYSPACE_DEFAULT, &arguments, &parse(&arguments).unwrap(), order)
+    node.parse_and_invoke(KEYSPACE_DEFAULT, &words, order)
 }
 
 async fn run(node: &Rc<Node>, order: &PipelineOrder, words: &[&str]) -> Reply {

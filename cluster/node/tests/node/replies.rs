@@ -11,7 +11,7 @@ use evenkeel_node::api::{Execution, KEYSPACE_DEFAULT, PipelineOrder};
 use evenkeel_node::config::NodeConfig;
 use evenkeel_node::node::Node;
 use evenkeel_runtime as runtime;
-use evenkeel_wire::command::{OwnedCommand, parse};
+use evenkeel_wire::command::OwnedCommand;
 use evenkeel_wire::reply::Reply;
 
 use crate::common::{cluster, config, run, serving};
@@ -39,9 +39,8 @@ async fn nodes() -> Vec<Rc<Node>> {
 async fn run_for_keys(node: &Rc<Node>, name: &str, keys: &[String]) -> Vec<Reply> {
     let order = PipelineOrder::new();
     let begin = |key: &String| {
-        let owned = OwnedCommand::of(&[name.as_bytes(), key.as_bytes()]);
-        let arguments = owned.arguments();
-        match node.execute(KEYSPACE_DEFAULT, &arguments, &parse(&arguments).unwrap(), &order) {
+        let words: [&[u8]; _] = [name.as_bytes(), key.as_bytes()];
+        match node.parse_and_invoke(KEYSPACE_DEFAULT, &words, &order) {
             Execution::Done(reply) => runtime::spawn(async move { reply }),
             Execution::Pending(reply) => runtime::spawn(reply),
         }
@@ -85,10 +84,7 @@ async fn run_pipeline(node: &Rc<Node>, commands: &[&[&str]]) -> Vec<Reply> {
     let mut pending = Vec::new();
     for words in commands {
         let words: Vec<&[u8]> = words.iter().map(|word| word.as_bytes()).collect();
-        let owned = OwnedCommand::of(&words);
-        let arguments = owned.arguments();
-        let command = parse(&arguments).unwrap();
-        pending.push(match node.execute(KEYSPACE_DEFAULT, &arguments, &command, &order) {
+        pending.push(match node.parse_and_invoke(KEYSPACE_DEFAULT, &words, &order) {
             Execution::Done(reply) => runtime::spawn(async move { reply }),
             Execution::Pending(reply) => runtime::spawn(reply),
         });
@@ -137,8 +133,12 @@ fn a_write_can_return_the_largest_value() {
         assert_eq!(run(&node, &["GETEX", "{k}", "EX", "100"]).await, Reply::bulk(old.clone()));
         assert_eq!(run(&node, &["SET", "{k}", &new, "GET"]).await, Reply::bulk(old));
         let commands = ["GET", "GETDEL"].map(|name| OwnedCommand::of(&[name.as_bytes(), b"{k}"]));
-        let both =
-            node.transaction(KEYSPACE_DEFAULT, commands.to_vec(), &[], &PipelineOrder::new());
+        let both = node.start_transaction(
+            KEYSPACE_DEFAULT,
+            crate::common::statements(commands.to_vec()),
+            &[],
+            &PipelineOrder::new(),
+        );
         let both = match both {
             Execution::Done(reply) => reply,
             Execution::Pending(reply) => reply.await,

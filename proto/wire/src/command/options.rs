@@ -35,7 +35,7 @@ pub enum Time {
     AtMs,
 }
 
-/// The arguments of `SCAN`, as in `Command::Scan`.
+/// The arguments of `SCAN`.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Scan<'a> {
     pub cursor: u64,

@@ -10,7 +10,6 @@ use crate::limits::KEY_SIZE_MAX;
 use crate::number::parse_integer;
 use crate::table::{self, CommandInfo, Group, Name};
 
-mod compat;
 mod connection;
 mod server;
 
@@ -24,44 +23,26 @@ pub(super) const ECHO_SIZE_MAX: usize = 128;
 /// See `CommandError`. The error's text is the reply.
 #[inline]
 pub fn parse<'a>(arguments: &'a Arguments<'_>) -> Result<Command<'a>, CommandError> {
-    parse_as(recognise(arguments)?, arguments)
-}
-
-/// Looks up the command or subcommand by name. This is the first step of `parse`.
-///
-/// # Errors
-///
-/// The command or subcommand is unknown.
-#[inline]
-pub fn recognise(arguments: &Arguments<'_>) -> Result<&'static CommandInfo, CommandError> {
-    let name = arguments.get(0).unwrap_or_default();
-    let info = table::lookup(name).ok_or_else(|| unknown(name, arguments))?;
-    if info.subcommands.is_empty() { Ok(info) } else { subcommand(info, arguments) }
-}
-
-/// Parses the arguments of a command that `recognise` identified as `info`. This is the second step
-/// of `parse`.
-///
-/// # Errors
-///
-/// See `CommandError`. The error's text is the reply.
-#[inline]
-pub fn parse_as<'a>(
-    info: &'static CommandInfo,
-    arguments: &'a Arguments<'_>,
-) -> Result<Command<'a>, CommandError> {
+    let info = recognise(arguments)?;
     let args = Args { info, arguments };
     if !info.takes(arguments.count()) {
         return Err(args.wrong_count());
     }
     match info.group {
-        Group::String => compat::string(args),
         Group::Generic if matches!(info.id, Name::Wait | Name::ObjectHelp) => server::parse(args),
-        Group::Generic => compat::generic(args),
+        Group::String | Group::Generic => Ok(Command::Data),
         Group::Transactions => transaction(args),
         Group::Connection => connection::parse(args),
         Group::Server | Group::Cluster => server::parse(args),
     }
+}
+
+/// Looks up the command or subcommand by name.
+#[inline]
+fn recognise(arguments: &Arguments<'_>) -> Result<&'static CommandInfo, CommandError> {
+    let name = arguments.get(0).unwrap_or_default();
+    let info = table::lookup(name).ok_or_else(|| unknown(name, arguments))?;
+    if info.subcommands.is_empty() { Ok(info) } else { subcommand(info, arguments) }
 }
 
 fn transaction<'a>(args: Args<'a>) -> Result<Command<'a>, CommandError> {
@@ -128,15 +109,6 @@ impl<'a> Args<'a> {
     /// Returns an option's value. A missing value is a syntax error, not an arity error.
     fn value(&self, index: usize) -> Result<&'a [u8], CommandError> {
         self.arguments.get(index).ok_or(CommandError::Syntax)
-    }
-
-    #[inline]
-    fn key(&self, index: usize) -> Result<&'a [u8], CommandError> {
-        let key = self.arg(index)?;
-        if KEY_SIZE_MAX < key.len() {
-            return Err(CommandError::KeySize { size: key.len() });
-        }
-        Ok(key)
     }
 
     fn keys(&self, first: usize) -> Result<List<'a>, CommandError> {

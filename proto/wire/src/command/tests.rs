@@ -40,153 +40,66 @@ fn assert_error(line: &str, expected: &str) {
     assert_eq!(with_parsed(line, error_text), expected, "{line:?}");
 }
 
-const KEY: &[u8] = b"k";
-
-fn set(condition: Option<SetCondition>, get: bool, expiry: Expiry) -> Command<'static> {
-    Command::Set { key: KEY, value: b"v", options: SetOptions { condition, get, expiry } }
-}
-
-fn expire(deadline: Deadline, condition: Option<ExpireCondition>) -> Command<'static> {
-    Command::Expire { key: KEY, deadline, condition }
+/// Passes the arguments after the command's name to `check`.
+fn with_arguments(line: &str, check: impl FnOnce(List<'_>)) {
+    let words = Vec::from_iter(line.split(' ').map(str::as_bytes));
+    check(Arguments::from_slices(&words).list(1));
 }
 
 #[test]
-fn parses_set_options_like_redis() {
+fn parses_the_options_of_set() {
     let absent = Some(SetCondition::Absent);
-    let present = Some(SetCondition::Present);
     let in_10_s = Expiry::At(Deadline::InMs(10_000));
-    assert_parses("SET k v", set(None, false, Expiry::Clear));
-    assert_parses("set k v nx", set(absent, false, Expiry::Clear));
-    assert_parses("SET k v XX GET KEEPTTL", set(present, true, Expiry::Keep));
-    assert_parses("SET k v NX GET", set(absent, true, Expiry::Clear));
-    assert_parses("SET k v ex 10", set(None, false, in_10_s));
-    assert_parses("SET k v GET PX 10000 NX", set(absent, true, in_10_s));
-    assert_parses("SET k v EXAT 5", set(None, false, Expiry::At(Deadline::AtMs(5000))));
-    assert_parses("SET k v PXAT 5", set(None, false, Expiry::At(Deadline::AtMs(5))));
-    assert_parses("SETEX k 10 v", set(None, false, in_10_s));
-    assert_parses("PSETEX k 10000 v", set(None, false, in_10_s));
-    assert_parses("GETSET k v", set(None, true, Expiry::Clear));
-    assert_parses("SETNX k v", Command::SetNx { key: KEY, value: b"v" });
-    for line in ["NX XX", "XX NX", "EX 1 PX 1", "EX 1 KEEPTTL", "KEEPTTL EX 1", "EX", "what", "1"] {
-        assert_error(&format!("SET k v {line}"), "ERR syntax error");
-    }
-    for line in ["EX 0", "EX -1", "PX 0", "EXAT 0", "EX 9223372036854775807"] {
-        assert_error(&format!("SET k v {line}"), "ERR invalid expire time in 'set' command");
-    }
-    assert_error("SET k v PX 9223372036854775807", "ERR invalid expire time in 'set' command");
-    assert_error("SET k v EX a", "ERR value is not an integer or out of range");
-    assert_error("SET k v EX 1.5", "ERR value is not an integer or out of range");
-    assert_error("SETEX k 0 v", "ERR invalid expire time in 'setex' command");
-    assert_error("PSETEX k -1 v", "ERR invalid expire time in 'psetex' command");
-    assert_error("SET k", "ERR wrong number of arguments for 'set' command");
-}
-
-#[test]
-fn the_last_value_of_a_repeated_option_counts() {
-    let expiry = Expiry::At(Deadline::InMs(2_000));
-    let options = SetOptions { expiry, get: true, condition: None };
-    assert_parses("SET k v EX 0 GET ex 2", Command::Set { key: KEY, value: b"v", options });
-    assert_parses("GETEX k EX 1 ex 2", Command::GetEx { key: KEY, expiry });
-    assert_parses("GETEX k PERSIST PERSIST", Command::GetEx { key: KEY, expiry: Expiry::Clear });
-    assert_parses("MEMORY USAGE k SAMPLES 0 SAMPLES 5", Command::MemoryUsage { key: KEY });
-    for line in ["SET k v EX 1 EX", "GETEX k EX 1 EX", "MEMORY USAGE k SAMPLES 0 SAMPLES"] {
-        assert_error(line, "ERR syntax error");
+    for (line, condition, get, expiry) in [
+        ("SET k v", None, false, Expiry::Clear),
+        ("set k v nx", absent, false, Expiry::Clear),
+        ("SET k v XX GET KEEPTTL", Some(SetCondition::Present), true, Expiry::Keep),
+        ("SET k v GET PX 10000 NX", absent, true, in_10_s),
+        ("SET k v EXAT 5", None, false, Expiry::At(Deadline::AtMs(5000))),
+        ("SET k v PXAT 5", None, false, Expiry::At(Deadline::AtMs(5))),
+        ("SET k v EX 0 GET ex 10", None, true, in_10_s),
+    ] {
+        let expected = Ok(SetOptions { condition, get, expiry });
+        with_arguments(line, |it| assert_eq!(options::set(it), expected, "{line}"));
     }
 }
 
 #[test]
-fn parses_string_commands() {
-    assert_parses("gEt k", Command::Get { key: KEY });
-    assert_parses("GET \"\"", Command::Get { key: b"" });
-    assert_parses("INCR k", Command::IncrBy { key: KEY, delta: 1 });
-    assert_parses("DECR k", Command::IncrBy { key: KEY, delta: -1 });
-    assert_parses("INCRBY k -9223372036854775808", Command::IncrBy { key: KEY, delta: i64::MIN });
-    assert_parses("DECRBY k 5", Command::IncrBy { key: KEY, delta: -5 });
-    assert_parses("INCRBYFLOAT k 5.0e3", Command::IncrByFloat { key: KEY, delta: b"5.0e3" });
-    assert_parses("GETEX k", Command::GetEx { key: KEY, expiry: Expiry::Keep });
-    assert_parses("GETEX k PERSIST", Command::GetEx { key: KEY, expiry: Expiry::Clear });
-    let expiry = Expiry::At(Deadline::InMs(1000));
-    assert_parses("GETEX k EX 1", Command::GetEx { key: KEY, expiry });
-    assert_parses("SUBSTR k 0 -1", Command::GetRange { key: KEY, start: 0, end: -1 });
-    assert_parses("SETRANGE k 7 v", Command::SetRange { key: KEY, offset: 7, value: b"v" });
-    assert_debug("MGET a b", r#"MGet { keys: ["a", "b"] }"#);
-    assert_error("DECRBY k -9223372036854775808", "ERR decrement would overflow");
-    assert_error("INCRBY k 9223372036854775808", "ERR value is not an integer or out of range");
-    assert_error("INCRBYFLOAT k inf", "ERR value is not a valid float");
-    assert_error("GETEX k EX 1 PX 1", "ERR syntax error");
-    assert_error("GETEX k PERSIST x", "ERR syntax error");
-    assert_error("GETEX k EX -1", "ERR invalid expire time in 'getex' command");
-    assert_error("SETRANGE k -1 v", "ERR offset is out of range");
-    assert_error("MSET a 1 b", "ERR wrong number of arguments for 'mset' command");
-    assert_error("MSETNX a 1 b", "ERR wrong number of arguments for 'msetnx' command");
-    assert_error("get", "ERR wrong number of arguments for 'get' command");
-    assert_error("GET a b", "ERR wrong number of arguments for 'get' command");
-    with_parsed("MSET a 1 b 2 a 3", |command| {
-        let Ok(Command::MSet { pairs }) = command else { panic!("{command:?}") };
-        let pairs: Vec<_> = pairs.iter().collect();
-        assert_eq!(pairs, [(&b"a"[..], &b"1"[..]), (b"b", b"2"), (b"a", b"3")]);
-    });
-}
-
-#[test]
-fn parses_key_commands() {
+fn parses_the_options_of_getex_and_expire() {
     use ExpireCondition::{Absent, Earlier, Later, Present, PresentEarlier};
-    assert_parses("EXPIRE k 10", expire(Deadline::InMs(10_000), None));
-    assert_parses("PEXPIRE k -5 NX", expire(Deadline::InMs(-5), Some(Absent)));
-    assert_parses("EXPIREAT k 10 xx", expire(Deadline::AtMs(10_000), Some(Present)));
-    assert_parses("PEXPIREAT k 0 GT", expire(Deadline::AtMs(0), Some(Later)));
-    assert_parses("EXPIRE k 1 XX GT", expire(Deadline::InMs(1000), Some(Later)));
-    assert_parses("EXPIRE k 1 LT", expire(Deadline::InMs(1000), Some(Earlier)));
-    let copy = |replace, keyspace| Command::Copy { from: b"a", to: b"b", replace, keyspace };
-    assert_parses("COPY a b REPLACE", copy(true, None));
-    assert_parses("COPY a b DB 1", copy(false, Some(1)));
-    let scan = Command::Scan { cursor: 0, pattern: None, count: 10, kind: None };
-    assert_parses("SCAN 0", scan);
-    let cursor = u64::MAX;
-    let pattern = Some(&b"a*"[..]);
-    let kind = Some(&b"string"[..]);
-    let scan = Command::Scan { cursor, pattern, count: 7, kind };
-    assert_parses("SCAN 18446744073709551615 MATCH a* COUNT 7 TYPE string", scan);
-    assert_parses("OBJECT freq k", Command::Object { question: ObjectQuery::Frequency, key: KEY });
-    assert_parses("MEMORY USAGE k SAMPLES 5", Command::MemoryUsage { key: KEY });
-    assert_parses("WAIT 1 0", Command::Wait { replica_count: 1, timeout_ms: 0 });
-    assert_debug("UNLINK a b", r#"Del { keys: ["a", "b"] }"#);
-    assert_debug("WATCH a b", r#"Watch { keys: ["a", "b"] }"#);
-    assert_error("EXPIRE k 9223372036854775807", "ERR invalid expire time in 'expire' command");
-    assert_error(
-        "EXPIREAT k -9223372036854775807",
-        "ERR invalid expire time in 'expireat' command",
-    );
-    assert_error("EXPIRE k x", "ERR value is not an integer or out of range");
-    assert_error("EXPIRE k 1 what", "ERR Unsupported option what");
-    assert_error(
-        "EXPIRE k 1 NX XX",
-        "ERR NX and XX, GT or LT options at the same time are not compatible",
-    );
-    assert_parses("EXPIRE k 1 XX LT", expire(Deadline::InMs(1000), Some(PresentEarlier)));
-    assert_error("EXPIRE k 1 GT LT", "ERR GT and LT options at the same time are not compatible");
-    assert_error("SCAN x", "ERR invalid cursor");
-    let long = "p".repeat(1025);
-    let pattern_error = "ERR a pattern is 1025 bytes, at most 1024 are allowed";
-    assert_error(&format!("COMMAND LIST FILTERBY PATTERN {}", "x".repeat(1025)), pattern_error);
-    assert_error(&format!("CONFIG GET {} {}", "x".repeat(1000), "x".repeat(25)), pattern_error);
-    assert_error(&format!("SCAN 0 MATCH {long}"), pattern_error);
-    assert_error(&format!("KEYS {long}"), pattern_error);
-    assert_error("SCAN -1", "ERR invalid cursor");
-    assert_error("SCAN 0 COUNT 0", "ERR syntax error");
-    assert_error("SCAN 0 COUNT x", "ERR value is not an integer or out of range");
-    assert_error("SCAN 0 COUNT", "ERR syntax error");
-    assert_error("COPY a b DB", "ERR syntax error");
-    assert_error("WAIT 1 -1", "ERR timeout is negative");
-    let long = "k".repeat(4097);
-    let error = "ERR a key is 4097 bytes, at most 4096 are allowed";
-    for line in ["GET _", "DEL a _", "MSET a 1 _ 2", "RENAME a _", "OBJECT FREQ _", "WATCH a _"] {
-        assert_error(&line.replace('_', &long), error);
+    for (line, expiry) in [
+        ("GETEX k", Expiry::Keep),
+        ("GETEX k PERSIST PERSIST", Expiry::Clear),
+        ("GETEX k EX 1 ex 2", Expiry::At(Deadline::InMs(2000))),
+    ] {
+        with_arguments(line, |it| assert_eq!(options::get_ex(it), Ok(expiry), "{line}"));
+    }
+
+    for (line, condition) in [
+        ("EXPIRE k -5", None),
+        ("EXPIRE k -5 NX", Some(Absent)),
+        ("EXPIRE k -5 xx", Some(Present)),
+        ("EXPIRE k -5 XX GT", Some(Later)),
+        ("EXPIRE k -5 LT", Some(Earlier)),
+        ("EXPIRE k -5 XX LT", Some(PresentEarlier)),
+    ] {
+        let expected = Ok((Deadline::InMs(-5000), condition));
+        with_arguments(line, |it| {
+            assert_eq!(options::expire(it, options::Time::InSeconds), expected, "{line}");
+        });
     }
 }
 
 #[test]
-fn parses_keyrange() {
+fn parses_the_options_of_listings() {
+    let first = options::Scan { cursor: 0, pattern: None, count: 10, kind: None };
+    with_arguments("SCAN 0", |it| assert_eq!(options::scan(it), Ok(first)));
+    let last =
+        options::Scan { cursor: u64::MAX, pattern: Some(b"a*"), count: 7, kind: Some(b"string") };
+    with_arguments("SCAN 18446744073709551615 MATCH a* COUNT 7 TYPE string", |it| {
+        assert_eq!(options::scan(it), Ok(last));
+    });
+
     let all = KeyRange {
         min: Bound::Unbounded,
         max: Bound::Unbounded,
@@ -194,27 +107,30 @@ fn parses_keyrange() {
         count: 1000,
         with_values: false,
     };
-    assert_parses("KEYRANGE - +", Command::KeyRange(all));
-    let range = KeyRange { min: Bound::Included(b"a"), max: Bound::Excluded(b"(b"), ..all };
-    assert_parses("keyrange [a ((b", Command::KeyRange(range));
+    let bounded = KeyRange { min: Bound::Included(b"a"), max: Bound::Excluded(b"(b"), ..all };
     let page =
         KeyRange { min: Bound::Excluded(b""), reverse: true, count: 7, with_values: true, ..all };
-    assert_parses("KEYRANGE ( + rev COUNT 7 WithValues", Command::KeyRange(page));
-    assert_error("KEYRANGE -", "ERR wrong number of arguments for 'keyrange' command");
-    assert_error("KEYRANGE a b", "ERR min or max not valid string range item");
-    assert_error("KEYRANGE - \"\"", "ERR min or max not valid string range item");
-    let bounds_error = "ERR invalid range: min cannot be `+` and max cannot be `-`, even with REV";
-    assert_error("KEYRANGE + - REV", bounds_error);
-    assert_error("KEYRANGE - -", bounds_error);
-    let count = "ERR COUNT must be between 1 and 10000: to get more, continue from the \
-                 last key with `(key`";
-    assert_error("KEYRANGE - + COUNT 0", count);
-    assert_error("KEYRANGE - + COUNT 10001", count);
-    assert_error("KEYRANGE - + COUNT x", "ERR value is not an integer or out of range");
-    assert_error("KEYRANGE - + COUNT", "ERR syntax error");
-    assert_error("KEYRANGE - + LIMIT 0 1", "ERR syntax error");
-    let long = format!("KEYRANGE [{} +", "k".repeat(4097));
-    assert_error(&long, "ERR a key is 4097 bytes, at most 4096 are allowed");
+    for (line, range) in [
+        ("KEYRANGE - +", all),
+        ("keyrange [a ((b", bounded),
+        ("KEYRANGE ( + rev COUNT 7 WithValues", page),
+    ] {
+        with_arguments(line, |it| assert_eq!(options::key_range(it), Ok(range), "{line}"));
+    }
+}
+
+#[test]
+fn parses_commands_that_name_keys_or_patterns() {
+    assert_parses("gEt k", Command::Data);
+    assert_parses("WAIT 1 0", Command::Wait { replica_count: 1, timeout_ms: 0 });
+    assert_debug("WATCH a b", r#"Watch { keys: ["a", "b"] }"#);
+
+    assert_error("WAIT 1 -1", "ERR timeout is negative");
+    let key_error = "ERR a key is 4097 bytes, at most 4096 are allowed";
+    assert_error(&format!("WATCH a {}", "k".repeat(4097)), key_error);
+    let pattern_error = "ERR a pattern is 1025 bytes, at most 1024 are allowed";
+    assert_error(&format!("COMMAND LIST FILTERBY PATTERN {}", "x".repeat(1025)), pattern_error);
+    assert_error(&format!("CONFIG GET {} {}", "x".repeat(1000), "x".repeat(25)), pattern_error);
 }
 
 #[test]
@@ -271,8 +187,7 @@ fn parses_server_commands() {
     assert_debug("CONFIG GET a b", r#"Config(Get { patterns: ["a", "b"] })"#);
     assert_debug("CONFIG SET a 1", r#"Config(Set { pairs: Pairs { list: ["a", "1"] } })"#);
     assert_debug("LATENCY RESET", "Latency(Reset { events: [] })");
-    assert_parses("FLUSHALL async", Command::FlushAll);
-    assert_parses("CLUSTER KEYSLOT k", Command::Cluster(ClusterCommand::KeySlot { key: KEY }));
+    assert_parses("CLUSTER KEYSLOT k", Command::Cluster(ClusterCommand::KeySlot { key: b"k" }));
     let keys = ClusterCommand::GetKeysInSlot { slot: 16_383, count: 5 };
     assert_parses("CLUSTER GETKEYSINSLOT 16383 5", Command::Cluster(keys));
     assert_parses("SLOWLOG GET", Command::SlowLog(SlowLogCommand::Get { count: 10 }));
@@ -280,7 +195,6 @@ fn parses_server_commands() {
     assert_parses("DEBUG SLEEP 0.5", Command::DebugSleep { ms: 500 });
     assert_parses("ACL CAT", Command::Acl(AclCommand::Cat { category: None }));
     assert_parses("CONFIG HELP", Command::Help { command: "config" });
-    assert_error("FLUSHALL now", "ERR syntax error");
     assert_error("CLUSTER", "ERR wrong number of arguments for 'cluster' command");
     assert_error("CLUSTER MEET a 1", "ERR unknown subcommand 'MEET'. Try CLUSTER HELP.");
     assert_error("CLUSTER COUNTKEYSINSLOT 16384", "ERR Invalid slot");
@@ -291,7 +205,7 @@ fn parses_server_commands() {
     assert_debug("EVENKEEL SNAPSHOT next a 7", next);
     let begin = EvenkeelCommand::Snapshot(SnapshotCommand::Begin { shard: 9 });
     assert_parses("EVENKEEL SNAPSHOT BEGIN 9", Command::Evenkeel(begin));
-    let end = EvenkeelCommand::Snapshot(SnapshotCommand::End { token: KEY });
+    let end = EvenkeelCommand::Snapshot(SnapshotCommand::End { token: b"k" });
     assert_parses("EVENKEEL SNAPSHOT END k", Command::Evenkeel(end));
     assert_error("EVENKEEL SNAPSHOT NEXT a -1", "ERR snapshot part index must not be negative");
     assert_error("EVENKEEL SNAPSHOT BEGIN all", "ERR invalid shard number: see EVENKEEL SHARDS");

@@ -355,12 +355,8 @@ fn draw(plan: &Plan, family: Family, length: Option<Duration>, random: &mut Rand
             Fault::Partition { cut: PartitionKind::Halves(order[..size].to_vec()), lasts }
         }
         Family::OneWay => {
-            let cut = if random.coin() {
-                PartitionKind::Outbound(node)
-            } else {
-                PartitionKind::Inbound(node)
-            };
-            Fault::Partition { cut, lasts }
+            let kind = if random.coin() { PartitionKind::Outbound } else { PartitionKind::Inbound };
+            Fault::Partition { cut: kind(node), lasts }
         }
         Family::Bridges => Fault::Partition { cut: PartitionKind::Bridge(node), lasts },
         Family::Pairs => {

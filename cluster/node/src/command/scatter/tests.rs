@@ -1,9 +1,7 @@
 //! Tests of splitting commands by shard and merging the replies.
 
-use evenkeel_wire::arguments::Arguments;
-use evenkeel_wire::command;
-
 use super::*;
+use crate::command::OwnedInvocation;
 
 /// Maps a key to the shard given by its first digit.
 fn shard_of(key: &[u8]) -> u32 {
@@ -12,8 +10,7 @@ fn shard_of(key: &[u8]) -> u32 {
 
 fn split_line(line: &str) -> Split {
     let words: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
-    let arguments = Arguments::from_slices(&words);
-    split(&command::parse(&arguments).unwrap(), shard_of)
+    OwnedInvocation::of(&words).borrowed().split(shard_of)
 }
 
 fn parts_of(line: &str) -> (Vec<(u32, String)>, Plan) {

@@ -223,7 +223,12 @@ fn watching_an_expired_key_does_not_abort_the_transaction() {
                 runtime::sleep(Duration::from_millis(5)).await;
             }
             let commands = vec![OwnedCommand::of(&[b"SET", &key, b"v"])];
-            let execution = node.transaction(keyspace, commands, &watches.unwrap(), &order);
+            let execution = node.start_transaction(
+                keyspace,
+                common::statements(commands),
+                &watches.unwrap(),
+                &order,
+            );
             assert_eq!(common::reply(execution).await, Reply::Array(vec![Reply::OK]));
         });
     }

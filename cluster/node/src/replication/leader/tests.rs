@@ -6,6 +6,7 @@ use evenkeel_node::api::PipelineOrder;
 use evenkeel_runtime as runtime;
 
 use super::*;
+use crate::api::KEYSPACE_DEFAULT;
 use crate::common;
 use crate::encoding::entry::CONDITION_COUNT_MAX;
 use crate::server::Node;
@@ -33,8 +34,11 @@ fn key_is_reported_expired_only_after_the_time_is_committed() {
         for index in 0..20 {
             let key = format!("key-{index}");
             let expires_at_ms = set_with_short_ttl(&node, &key).await;
-            let fast_path =
-                || node.get_now(key.as_bytes(), &PipelineOrder::new(), |value| value.is_none());
+            let fast_path = || {
+                node.fast_get(KEYSPACE_DEFAULT, key.as_bytes(), &PipelineOrder::new(), |value| {
+                    value.is_none()
+                })
+            };
             loop {
                 let is_expired = match index % 2 {
                     0 => common::run(&node, &["GET", &key]).await == Reply::Null,

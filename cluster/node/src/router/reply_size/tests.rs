@@ -54,12 +54,9 @@ fn the_reply_limit_applies_to_merged_replies() {
         let words: Vec<&[u8]> =
             [&b"MGET"[..]].into_iter().chain(keys.iter().map(String::as_bytes)).collect();
         let mget = async |words: &[&[u8]]| {
-            let owned = OwnedCommand::of(words);
-            let arguments = owned.arguments();
-            match node.mget_in_pieces(
-                &evenkeel_wire::command::parse(&arguments).unwrap(),
-                &PipelineOrder::new(),
-            ) {
+            let mget = common::invocation(OwnedCommand::of(words));
+            let shards = node.context.default_shards();
+            match node.router.mget_in_pieces(shards, &mget.borrowed(), &PipelineOrder::new()) {
                 Some(Execution::Pending(reply)) => Some(reply.await),
                 Some(Execution::Done(_)) => panic!("expected a pending reply"),
                 None => None,
@@ -94,7 +91,12 @@ fn exec(
     commands: &[OwnedCommand],
     order: &PipelineOrder,
 ) -> impl Future<Output = Reply> + use<> {
-    common::reply(node.transaction(KEYSPACE_DEFAULT, commands.to_vec(), &[], order))
+    common::reply(node.start_transaction(
+        KEYSPACE_DEFAULT,
+        common::statements(commands.to_vec()),
+        &[],
+        order,
+    ))
 }
 
 async fn node_with_large_segments() -> Rc<Node> {
@@ -145,9 +147,9 @@ fn a_transaction_in_cache_is_refused_before_it_changes_anything() {
         let node = node.await.unwrap();
         let large = format!("SET k {}", "v".repeat(1_000_000));
         let commands: Vec<&str> = ["INCR count", &large].into_iter().chain(["GET k"; 17]).collect();
-        let exec = |commands: &[&str]| match node.transaction(
+        let exec = |commands: &[&str]| match node.start_transaction(
             KEYSPACE_CACHE,
-            transaction(commands),
+            common::statements(transaction(commands)),
             &[],
             &PipelineOrder::new(),
         ) {

@@ -4,7 +4,7 @@ use std::ops::RangeBounds;
 
 use evenkeel_core::placement::slots;
 use evenkeel_engine::store::{Eviction, StoreOptions, Tier};
-use evenkeel_wire::command::{Command, parse};
+use evenkeel_wire::command::options;
 use proptest::prelude::*;
 
 use super::*;
@@ -71,7 +71,7 @@ proptest! {
             while let (true, Some(resume_key)) = (part.items.is_empty(), part.resume_key.clone()) {
                 let command = range_from(&range, &resume_key);
                 let arguments = command.arguments();
-                let Ok(Command::KeyRange(range)) = parse(&arguments) else { panic!("{command:?}") };
+                let range = options::key_range(arguments.list(1)).unwrap();
                 part = page(&store, &range, examined_max);
             }
             let Reply::Array(elements) = part.reply(&range) else { panic!("expected an array") };

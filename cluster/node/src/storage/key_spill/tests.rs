@@ -3,7 +3,7 @@ use evenkeel_engine::Location;
 use evenkeel_engine::disk::memory::MemoryDisk;
 use evenkeel_engine::disk::{Area, BLOCK_SIZE};
 use evenkeel_engine::store::Value;
-use evenkeel_wire::command::{OwnedCommand, parse};
+use evenkeel_wire::command::OwnedCommand;
 use evenkeel_wire::reply::Reply;
 
 use super::*;
@@ -96,8 +96,8 @@ fn commands_find_spilled_keys() {
 fn randomkey_and_reply_sizes_do_not_reload_all_keys() {
     runtime::block_on(async {
         let node = node_with_spilled_keys(&MemoryDisk::new()).await;
-        let get = OwnedCommand::of(&[b"GET", b"k7"]);
-        assert_eq!(node.reply_size(KEYSPACE_DEFAULT, &parse(&get.arguments()).unwrap()), 3);
+        let get = common::invocation(OwnedCommand::of(&[b"GET", b"k7"]));
+        assert_eq!(node.reply_size_of(KEYSPACE_DEFAULT, &get.borrowed()), 3);
         assert!(matches!(run(&node, &["RANDOMKEY"]).await, Reply::Bulk(key) if key[0] == b'k'));
         assert!(COUNT - 2 <= node.storage.store().spilled_len());
         let listed = common::reply(node.keys_in_slot(0, slots::slot(b"k7"), 10)).await;

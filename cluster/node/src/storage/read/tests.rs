@@ -36,8 +36,14 @@ async fn fill(node: &Rc<Node>, count: usize) {
 async fn transaction(node: &Rc<Node>, lines: impl IntoIterator<Item = String>) -> Reply {
     let command =
         |line: String| OwnedCommand::of(&line.split(' ').map(str::as_bytes).collect::<Vec<_>>());
-    let commands = lines.into_iter().map(command).collect();
-    common::reply(node.transaction(KEYSPACE_DEFAULT, commands, &[], &PipelineOrder::new())).await
+    let commands = lines.into_iter().map(command);
+    common::reply(node.start_transaction(
+        KEYSPACE_DEFAULT,
+        common::statements(commands),
+        &[],
+        &PipelineOrder::new(),
+    ))
+    .await
 }
 
 fn read_count(node: &Node) -> u64 {

@@ -18,9 +18,7 @@ pub(super) fn parse<'a>(args: Args<'a>) -> Result<Command<'a>, CommandError> {
     }
     Ok(match args.info.id {
         Name::Info => Command::Info { sections: args.list(1) },
-        Name::DbSize => Command::DbSize,
-        Name::FlushDb => options::flush(args.list(1)).map(|()| Command::FlushDb)?,
-        Name::FlushAll => options::flush(args.list(1)).map(|()| Command::FlushAll)?,
+        Name::DbSize | Name::FlushDb | Name::FlushAll | Name::MemoryUsage => Command::Data,
         Name::Wait => wait(args)?,
         Name::ObjectHelp => help(args.info),
         Name::Time => Command::Time,
@@ -30,10 +28,6 @@ pub(super) fn parse<'a>(args: Args<'a>) -> Result<Command<'a>, CommandError> {
         Name::ReadWrite => Command::ReadWrite,
         Name::Asking => Command::Asking,
         Name::ModuleList => Command::ModuleList,
-        Name::MemoryUsage => {
-            options::memory_usage(args.list(1))?;
-            Command::MemoryUsage { key: args.key(2)? }
-        }
         Name::DebugSleep => Command::DebugSleep { ms: sleep_ms(args)? },
         Name::ConfigGet => {
             let patterns = args.list(2);
