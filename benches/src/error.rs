@@ -5,7 +5,6 @@ use std::path::PathBuf;
 
 /// The reason that a benchmark failed.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum BenchError {
     /// The arguments are invalid or incompatible.
     #[error("{0}")]

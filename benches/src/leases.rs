@@ -27,7 +27,6 @@ const WRITER_INTERVAL: usize = 10;
 
 /// Arguments of `leases`.
 #[derive(Debug, Args)]
-#[non_exhaustive]
 pub struct LeasesArguments {
     /// Number of clients, which are spread over three nodes.
     #[arg(long, default_value_t = 200, value_parser = clap::value_parser!(u16).range(2..=2000))]

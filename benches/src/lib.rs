@@ -65,7 +65,6 @@ mod workload;
 
 /// The suite or a single benchmark.
 #[derive(Debug, Subcommand)]
-#[non_exhaustive]
 pub enum Benchmark {
     /// Compare Evenkeel with whichever of Valkey, Redis and etcd are installed, in about ten minutes.
     Suite(SuiteArguments),

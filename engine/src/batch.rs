@@ -56,7 +56,6 @@ const _: () = {
 /// A payload is not a valid batch. The record's checksum matched, so the cause is a different
 /// release or a bug.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum BatchError {
     /// The payload ends in the middle of a field.
     #[error("batch is truncated")]

@@ -156,7 +156,6 @@ pub trait Disk {
 
     /// Returns whether the first write to a block of a new segment takes longer than later ones, because the file
     /// system must record that the block is no longer blank.
-    #[doc(hidden)]
     fn has_slow_first_writes(&self) -> bool {
         false
     }
@@ -192,7 +191,6 @@ pub fn open_disk_with(path: &Path, backend: Backend) -> Result<Box<dyn Disk>, En
 }
 
 /// Like `open_disk`, but closes idle files to keep at most `file_count_max` of them open.
-#[doc(hidden)]
 pub fn open_disk_limited(path: &Path, file_count_max: usize) -> Result<Box<dyn Disk>, EngineError> {
     let directory = Directory::open(path)?;
     directory.limit_open_files(file_count_max);

@@ -10,7 +10,6 @@ use crate::log::DamagedRange;
 
 /// An engine operation failed. There is one variant per decision that the caller can make.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum EngineError {
     /// The data directory has no superblock. Use `Engine::create` to initialize it.
     #[error("the data directory is not initialized: it has no superblock")]
@@ -173,7 +172,6 @@ pub enum EngineError {
 
 /// A record could not be read.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum ReadError {
     /// The record was corrupt or unreadable in two attempts. Fetch the value from another replica.
     #[error("the record at byte {offset} of segment {segment} is damaged ({cause})")]

@@ -28,7 +28,6 @@ pub use self::key_index::KeyFilter;
 use self::key_index::{
     Fingerprint, ItemLocation, KeyIndex, PAGE_COUNT_MAX, RUN_COUNT, SEGMENT_COUNT_MAX,
 };
-#[doc(hidden)]
 pub use self::listing::StoredKey;
 pub use self::open::{Taken, discard};
 pub use self::position::Position;

@@ -28,7 +28,6 @@ mod read_only_disk;
 
 /// An item found in a data directory. Findings are reported in on-disk order.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Finding {
     /// One of the two copies in `SUPER`.
     Superblock {

@@ -21,7 +21,6 @@ pub mod limits;
 mod location;
 mod log;
 mod record;
-#[doc(hidden)]
 pub mod save_file;
 pub mod scrub;
 pub mod store;
@@ -30,7 +29,6 @@ pub mod version;
 
 pub use self::error::{AreaName, EngineError, ReadError};
 pub use self::format::record::StoredPayload;
-#[doc(hidden)]
 pub use self::format::varint::write as write_varint;
 pub use self::histogram::Histogram;
 pub use self::identity::Identity;

@@ -81,12 +81,10 @@ const _: () = {
 /// Approximate number of segments in a size-limited log. A few segments are always open or
 /// reserved, so smaller segments leave more of the limit for garbage to accumulate before
 /// compaction.
-#[doc(hidden)]
 pub const LOG_SEGMENT_COUNT: u64 = 256;
 
 /// Returns a segment size that divides a disk limit into about `count` segments. Space is
 /// reclaimed a segment at a time, so a small disk needs small segments.
-#[doc(hidden)]
 pub fn segment_size_for(disk_bytes_max: u64, count: u64) -> u64 {
     // One chunk can be up to half of this.
     const SMALLEST: u64 = 4 << 20;

@@ -22,14 +22,12 @@
 
 use self::arena::{Arena, Effort, QUEUES, SLACK_BYTES};
 use self::chunk_tables::ChunkTables;
-#[doc(hidden)]
 pub use self::lookup::Lookup;
 
 pub use self::chunk_tables::{ChunkTable, OpenTable, TableEvictionListener};
 use self::deadlines::Deadlines;
 pub use self::deadlines::Due;
 use self::disk_eviction::DiskEviction;
-#[doc(hidden)]
 pub use self::disk_eviction::EvictedKeys;
 use self::flush::Flushed;
 use self::hidden::HiddenKeys;
@@ -41,20 +39,16 @@ pub use self::pages::Append;
 pub use self::policy::Eviction;
 use self::policy::Policy;
 pub use self::prefetch::Hint;
-#[doc(hidden)]
 pub use self::relocation::Relocation;
 use self::segment_usage::SegmentUsage;
 pub use self::segment_usage::{Allowance, Live, Stale};
 pub use self::set::StoreSet;
 use self::sharing::Sharing;
-#[doc(hidden)]
 pub use self::sharing::{Order, Turn, Usage};
-#[doc(hidden)]
 pub use self::sparing::EvictionPolicy;
 use self::sparing::Victims;
 pub use self::spill::Spilled;
 use self::spill_table::SpillTable;
-#[doc(hidden)]
 pub use self::spilled_expiries::DueSegment;
 pub use self::walk::{Rank, UnspilledKey};
 use crate::batch::{KEY_SIZE_MAX, VALUE_SIZE_MAX};
@@ -182,7 +176,6 @@ pub type TypedEvictionListener = Box<dyn FnMut(&Evicted<'_>, ValueType)>;
 
 /// Why the store has removed a key on its own.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Removal {
     /// Its TTL has ended.
     Expired,
@@ -363,7 +356,6 @@ impl Store {
 
     /// Counts a miss for the eviction policy if a key is absent. Call it before storing a key that a
     /// reader may have missed without `get`, such as on the primary of this replica.
-    #[doc(hidden)]
     #[inline]
     pub fn assume_miss(&mut self, slot: u16, key: &[u8]) {
         if self.policy.is_full() {
@@ -407,7 +399,6 @@ impl Store {
     }
 
     /// Like `peek_unspilled`, with the value's type.
-    #[doc(hidden)]
     pub fn peek_unspilled_typed(&self, slot: u16, key: &[u8]) -> Option<(Found<'_>, ValueType)> {
         self.find(slot, Tag::of(self.hash(key)), key).map(|address| self.found_typed(address))
     }

@@ -19,11 +19,9 @@ impl ValueType {
     pub const CHUNK: ValueType = ValueType(HIDDEN | 1);
 
     /// The type of a value that ends with a time in 8 little-endian bytes; see `Store::due_timers`.
-    #[doc(hidden)]
     pub const WITH_TIMER: ValueType = ValueType(6);
 
     /// Returns whether this is `WITH_TIMER`, with or without chunks.
-    #[doc(hidden)]
     pub const fn has_timer(self) -> bool {
         self.0 & !ROOT == ValueType::WITH_TIMER.0
     }
@@ -55,7 +53,6 @@ impl ValueType {
     }
 
     /// Returns whether the value is a chunk. The caller may define further types of chunks above `CHUNK`.
-    #[doc(hidden)]
     pub const fn is_chunk(self) -> bool {
         ValueType::OWNER.0 < self.0
     }

@@ -22,7 +22,6 @@ mod page;
 mod parts;
 #[cfg(test)]
 mod tests;
-#[doc(hidden)]
 pub mod typed;
 mod unread;
 mod vector;

@@ -26,7 +26,6 @@ pub(crate) mod planted_bugs;
 #[cfg(madsim)]
 pub(crate) mod preparation;
 #[cfg(madsim)]
-#[doc(hidden)]
 pub mod probes;
 #[cfg(madsim)]
 pub(crate) mod process_memory;

@@ -66,7 +66,6 @@ mod observer;
 pub mod scale;
 pub(crate) mod signal;
 
-#[doc(hidden)]
 pub use crate::checkers::monitor::limit_events;
 pub use crate::environment::planted_bugs::{
     home as planted_home, names as planted_names, passed as passed_names, plant,

@@ -15,9 +15,6 @@ pub mod raft;
 pub mod replica;
 
 pub mod ascending;
-#[doc(hidden)]
 pub mod planted;
-#[doc(hidden)]
 pub mod probes;
-#[doc(hidden)]
 pub mod scramble;

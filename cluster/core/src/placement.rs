@@ -24,7 +24,6 @@ pub mod domains;
 pub mod plan;
 mod planner;
 pub mod rebalance;
-#[doc(hidden)]
 pub mod servers;
 pub mod slots;
 #[cfg(test)]
@@ -187,7 +186,6 @@ pub enum MapCommand {
 
 /// The reason why a map, a command or its encoding was rejected. The map is left unchanged.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum MapError {
     /// No node has this id.
     UnknownNode(ReplicaId),

@@ -9,7 +9,6 @@ macro_rules! planted_bugs {
     ($($(#[$doc:meta])* $variant:ident => $name:literal,)*) => {
         /// A planted bug.
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-        #[non_exhaustive]
         pub enum PlantedBug { $($(#[$doc])* $variant,)* }
 
         impl PlantedBug {
@@ -576,7 +575,6 @@ impl PlantedBug {
     /// They cannot observe `OutvotedElected`, because a node learns of its removal from the placement map before
     /// it can campaign. This crate does not rely on that, and its own tests detect the bug.
     /// `ChangeBeforeOwnCommit` is harmful only together with `JointQuorumSkipped`.
-    #[doc(hidden)]
     pub fn shows_in_a_cluster(self) -> bool {
         !matches!(self, PlantedBug::OutvotedElected | PlantedBug::ChangeBeforeOwnCommit)
     }

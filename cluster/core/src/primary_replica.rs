@@ -31,7 +31,6 @@ pub use self::leases::{Grant, Heartbeat};
 use self::primary::PrimaryShard;
 use self::review::Review;
 use self::saved::Restored;
-#[doc(hidden)]
 pub use self::saved::SavedCopies;
 use self::streams::Streams;
 pub use self::streams::{Ack, Batch};
@@ -66,7 +65,6 @@ pub struct Process {
 
 /// An event for `Replicator::step`.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub enum Input<'a> {
     /// Sent every `Timing::heartbeat`.
     Tick,
@@ -112,10 +110,8 @@ pub enum Input<'a> {
     /// The node is shutting down and should hand over its shards.
     Stop,
     /// Like `Stop`, for a node that will save the copies which it still has when it exits.
-    #[doc(hidden)]
     StopAndSave,
     /// The driver has loaded the keys of these copies. Must precede `MapConfirmed`.
-    #[doc(hidden)]
     Restored(&'a SavedCopies),
 }
 
@@ -146,7 +142,6 @@ pub enum Effect {
 
 /// A shard that this node may serve now.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Serving {
     /// The shard's epoch.
     pub epoch: u64,
@@ -282,7 +277,6 @@ impl Replicator {
     }
 
     /// Returns the shards of which this process is the primary.
-    #[doc(hidden)]
     pub fn primary_shards(&self) -> impl Iterator<Item = ShardId> {
         self.primaries.keys().copied()
     }
@@ -331,7 +325,6 @@ impl Replicator {
 
     /// Returns whether a majority of the voters suspects a node. For one that is not a contact, returns whether
     /// no voter hears from it.
-    #[doc(hidden)]
     pub fn has_failed(&self, node: ReplicaId, now: Micros) -> bool {
         if self.is_indirect(node) {
             return self.intermediary_for(node, now).is_none();

@@ -10,7 +10,6 @@ macro_rules! probes {
     ($(#[doc = $doc:literal] $variant:ident => $name:literal,)*) => {
         /// A probe.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-        #[non_exhaustive]
         pub enum Probe { $(#[doc = $doc] $variant,)* }
 
         impl Probe {

@@ -15,7 +15,6 @@ use crate::consensus::{Ballot, LogIndex, ReplicaId};
 
 /// The terms of the entries to which an input or a message refers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
-#[non_exhaustive]
 pub enum Terms {
     /// It refers to none, or the algorithm is Paxos.
     #[default]

@@ -62,7 +62,6 @@ const RETAINED_PARTS_ALONE: u64 = 8;
 
 /// A consensus algorithm.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
-#[non_exhaustive]
 pub enum Algorithm {
     /// Multi-Paxos.
     #[default]

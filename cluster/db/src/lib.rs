@@ -25,6 +25,8 @@
 //!
 //! [`AsyncDb`] has the same operations as futures, which work on any executor.
 
+#![warn(missing_docs)]
+
 mod async_db;
 mod batch;
 mod db;

@@ -23,11 +23,9 @@ use crate::process::Usage;
 use crate::protocol::Listener;
 pub use crate::push::notifications::Notifications;
 use crate::security::{FirewallOptions, SecurityOptions};
-#[doc(hidden)]
 pub use crate::sentinel::is_service_name;
 use crate::service::Service;
 use crate::session::InitialKeyspace;
-#[doc(hidden)]
 pub use crate::shared::siblings::Siblings;
 use crate::shared::{Shared, master_watcher};
 use crate::{connection, listener, thrift};
@@ -60,7 +58,6 @@ pub struct Gateway<S: Service = Node> {
 
 impl Gateway {
     /// Returns the size of each table of the node and the gateway; see `evenkeel_node::tables`.
-    #[doc(hidden)]
     pub fn table_sizes(&self) -> BTreeMap<&'static str, usize> {
         let mut list = TableList::default();
         self.shared.service.add_to("", &mut list);
@@ -131,7 +128,6 @@ impl<S: Service> Gateway<S> {
     }
 
     /// Moves the sockets of later connections to these threads.
-    #[doc(hidden)]
     pub fn use_io_threads(&self, threads: IoThreads) {
         self.shared.io_threads.replace(Rc::new(threads));
     }
@@ -212,7 +208,6 @@ impl Gateway<Node> {
     ///
     /// # Errors
     /// The address cannot be bound.
-    #[doc(hidden)]
     pub async fn listen_redis(&self, address: SocketAddr) -> io::Result<SocketAddr> {
         self.serve_redis(listener::bind(address).await?)
     }
@@ -221,7 +216,6 @@ impl Gateway<Node> {
     ///
     /// # Errors
     /// Any error from the kernel. None is expected.
-    #[doc(hidden)]
     pub fn serve_redis(&self, listener: TcpListener) -> io::Result<SocketAddr> {
         let address = listener.local_addr()?;
         let shared = Rc::clone(&self.shared);
@@ -248,7 +242,6 @@ impl Gateway<Node> {
     ///
     /// # Errors
     /// The address cannot be bound, or `listen_redis` has not succeeded.
-    #[doc(hidden)]
     pub async fn listen_sentinel(&self, address: SocketAddr) -> io::Result<SocketAddr> {
         if !self.has_redis_port() {
             return Err(io::Error::other("a sentinel needs a Redis port"));
@@ -270,25 +263,21 @@ impl Gateway<Node> {
     }
 
     /// Makes this the gateway of one of several members. Call it once, before the task that started the gateway yields.
-    #[doc(hidden)]
     pub fn set_siblings(&self, siblings: Rc<dyn Siblings>) {
         assert!(self.shared.siblings.set(siblings).is_ok(), "a gateway has one server");
     }
 
     /// Returns the metrics of this gateway and its node, in the format of `/metrics`.
-    #[doc(hidden)]
     pub fn metrics_text(&self) -> String {
         crate::telemetry::exposition::render(&self.shared)
     }
 
     /// Returns whether `listen_redis` has succeeded.
-    #[doc(hidden)]
     pub fn has_redis_port(&self) -> bool {
         self.shared.redis_listen.get().is_some()
     }
 
     /// Replaces the addresses by which Sentinel names this node's listeners, if they are open.
-    #[doc(hidden)]
     pub fn announce_addresses(&self, redis: Option<&Endpoint>, sentinel: Option<&Endpoint>) {
         if let Some(endpoint) = redis.filter(|_| self.has_redis_port()) {
             self.shared.service.announce_redis_port(endpoint.into());
@@ -299,7 +288,6 @@ impl Gateway<Node> {
     }
 
     /// Sets the service names that `SENTINEL MASTERS` lists.
-    #[doc(hidden)]
     pub fn set_sentinel_names(&self, names: Vec<String>) {
         self.shared.sentinel.set_listed_names(names);
     }

@@ -47,7 +47,6 @@ const DATE_S_MAX: u64 = 253_402_300_799;
 
 /// The settings of the HTTP listener.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct HttpOptions {
     /// The host names under which clients may reach the listener, besides IP addresses and
     /// `localhost`. `*.example.org` covers all names below it, and `*` all names.

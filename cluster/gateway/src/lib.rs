@@ -15,7 +15,6 @@
 //! Client connections are not visible to any layer below this crate.
 
 mod api;
-#[doc(hidden)]
 pub mod backup;
 mod clients;
 mod commands;
@@ -52,5 +51,4 @@ pub mod telemetry;
 mod thrift;
 mod topology;
 
-#[doc(hidden)]
 pub use crate::thrift::fuzzing;

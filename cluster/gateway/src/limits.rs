@@ -26,7 +26,6 @@ pub(crate) const RETAINED_BUFFER_SIZE: usize = 16 * 1024;
 pub(crate) const WRITE_SIZE_MAX: usize = 256 * 1024;
 /// The kernel takes no more replies while it holds this many bytes that it has not sent yet. Bytes that are on their
 /// way do not count, so this does not slow a distant client.
-#[doc(hidden)]
 pub const KERNEL_UNSENT_SIZE_MAX: u32 = 128 * 1024;
 /// Maximum number of keys that a connection prefetches ahead of its commands. This many keys with
 /// small values fit in a core's L1 cache.

@@ -29,7 +29,6 @@ pub trait LogControl {
 
 /// A recent change in the node or the cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, ToSchema)]
-#[non_exhaustive]
 pub struct Event {
     /// Counts up from 1 since the node started.
     pub id: u64,

@@ -37,7 +37,6 @@ pub(crate) const PROTECTED: &str = "this node has no authentication, so it serve
 
 /// The security settings of a gateway. The default lets every client do everything, in plain text.
 #[derive(Default)]
-#[non_exhaustive]
 pub struct SecurityOptions {
     /// TLS on the client listeners.
     pub tls: TlsOptions,

@@ -57,7 +57,6 @@ pub(crate) fn run_id(node: &RedisNode) -> String {
 }
 
 /// Returns whether a service name fits into the messages of Sentinel, which separate their words by spaces.
-#[doc(hidden)]
 pub fn is_service_name(name: &[u8]) -> bool {
     (1..=NAME_SIZE_MAX).contains(&name.len()) && name.iter().all(u8::is_ascii_graphic)
 }

@@ -52,7 +52,6 @@ pub trait Host {
 
 /// Why a script was stopped. Its writes must be discarded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum Stop {
     /// The budget is used up.
     #[error(

@@ -70,7 +70,6 @@ impl Budget {
 
     /// With `may_continue`, the caller shares the thread's time itself, and scripts may take longer.
     /// It is called once a millisecond.
-    #[doc(hidden)]
     pub fn start_with(may_continue: Option<fn() -> bool>) -> Budget {
         let started_us = monotonic_us();
         METER.with(|meter| {

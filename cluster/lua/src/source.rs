@@ -23,7 +23,6 @@ const IGNORED_FLAGS: [&str; 5] =
 
 /// A script that is within the limits. It may have syntax errors.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct Source {
     /// The text.
     pub text: Bytes,

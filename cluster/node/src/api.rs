@@ -9,7 +9,6 @@ use std::pin::Pin;
 use bytes::Bytes;
 use evenkeel_wire::reply::Reply;
 
-#[doc(hidden)]
 pub use self::backup::{initial_shared, is_initial_shared};
 pub use self::items::{ItemCommand, ItemCondition, ItemReply};
 pub use self::keyspaces::*;
@@ -20,7 +19,6 @@ pub use self::multi_master::{
 pub use self::rebalancer::{RebalancerChange, RebalancerState, RebalancerStatus, Rebalancing};
 pub use self::transactions::TransactionStatus;
 pub use crate::diagnostics::conditions::{Condition, ConditionKind, ReportedCondition};
-#[doc(hidden)]
 pub use crate::diagnostics::counters::LeaseCounters;
 pub use crate::diagnostics::latency::LatencyHistogram;
 pub use crate::diagnostics::status::{
@@ -28,16 +26,12 @@ pub use crate::diagnostics::status::{
     SummarySource, WarmStart,
 };
 pub use crate::request::pipeline::PipelineOrder;
-#[doc(hidden)]
 pub use crate::request::slice::Ticket;
-#[doc(hidden)]
 pub use evenkeel_core::placement::catalog::VERSION_BULK_WORK;
 pub use evenkeel_core::placement::domains::Colocation;
-#[doc(hidden)]
 pub use evenkeel_core::placement::servers;
 pub use evenkeel_core::placement::slots;
 pub use evenkeel_engine::limits::VALUE_SIZE_MAX;
-#[doc(hidden)]
 pub use evenkeel_engine::store::EvictionPolicy;
 
 mod backup;
@@ -80,7 +74,6 @@ impl Execution {
 }
 
 /// Like `Execution`, for a caller that can do without a future for each command.
-#[doc(hidden)]
 pub enum Started {
     Done(Reply),
     Pending(PendingReply),

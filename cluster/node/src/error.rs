@@ -5,7 +5,6 @@ use evenkeel_engine::EngineError;
 /// A startup error. Each variant calls for a different action by the operator. The disk is
 /// unchanged unless the variant says otherwise.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum NodeError {
     /// The configuration is invalid.
     #[error("invalid configuration: {problem}")]
@@ -73,7 +72,6 @@ pub enum NodeError {
 
 /// The reason why a running node ends its process.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum FatalError {
     /// A record that the node must write was refused, so its promises can no longer be kept.
     #[error("cannot append to the log: {0}")]

@@ -58,7 +58,6 @@ impl OneValue {
 }
 
 /// Restores a payload. Panics if it is accepted, but the value does not survive `DUMP` and `RESTORE`.
-#[doc(hidden)]
 pub fn restore(payload: &[u8]) {
     let restore = |payload: &[u8]| OneValue(None).run(&[b"RESTORE", b"k", b"0", payload]).1;
     let value = restore(payload);
@@ -71,7 +70,6 @@ pub fn restore(payload: &[u8]) {
 }
 
 /// Runs commands on `bytes` as a compact collection of each type.
-#[doc(hidden)]
 pub fn compact_collection(bytes: &[u8]) {
     for number in 1..=4 {
         let value = OneValue(Some((bytes.to_vec(), ValueType::from_byte(number | COMPACT_MARK))));
@@ -116,7 +114,6 @@ impl View for Tree<'_> {
 }
 
 /// Runs commands on a collection of each type. The byte 0xff separates its root and its chunks.
-#[doc(hidden)]
 pub fn tree_nodes(bytes: &[u8]) {
     let parts = Vec::from_iter(bytes.split(|byte| *byte == 0xff));
     for number in 1..=5 {

@@ -50,7 +50,6 @@ mod encoding;
 pub mod error;
 mod evaluation;
 mod eviction;
-#[doc(hidden)]
 pub mod fuzzing;
 mod gossip;
 mod health;
@@ -61,7 +60,6 @@ mod memory_pool;
 mod multi_master;
 mod placement;
 mod primary_replica;
-#[doc(hidden)]
 pub mod protocol_events;
 pub mod pubsub;
 mod rebalancer;
@@ -79,12 +77,9 @@ mod types;
 mod warm_restart;
 mod work_memory;
 
-#[doc(hidden)]
 pub use self::diagnostics::tables;
 pub use self::diagnostics::{buggify, observe};
-#[doc(hidden)]
 pub use self::server::{GroupState, NodeState};
-#[doc(hidden)]
 pub use evenkeel_core::planted::PlantedBug;
 
 /// Reading the keys of a stopped node.
@@ -95,7 +90,6 @@ pub mod export {
 /// The running node.
 pub mod node {
     pub use crate::server::Node;
-    #[doc(hidden)]
     pub use crate::server::{
         AnnouncedAddress, FailoverError, MemoryClaim, NextStringPart, RedisNode, StringClient,
         StringPart,

@@ -14,7 +14,6 @@ use crate::production as backend;
 use crate::simulated::backend;
 
 pub use crate::backend::{Task, clock, net, process, random_u64, sleep, spawn, yield_now};
-#[doc(hidden)]
 pub use crate::backend::{io_threads, watchdog};
 pub use crate::combinators::{Either, Elapsed, either, next_tick, timeout};
 pub use crate::deadlines::Deadlines;
@@ -23,24 +22,20 @@ pub use crate::digest::digest;
 #[cfg(not(madsim))]
 pub use crate::production::block_on;
 #[cfg(not(madsim))]
-#[doc(hidden)]
 pub use crate::production::{siblings, try_block_on};
 
 /// The idle time after which TCP keepalive probes start on an accepted connection.
 pub const KEEPALIVE: std::time::Duration = std::time::Duration::from_secs(60);
 
 /// The name of an I/O thread, without its number.
-#[doc(hidden)]
 pub const IO_THREAD_PREFIX: &str = "client-io-";
 
 /// The name of the thread of a server's further member, without its number.
-#[doc(hidden)]
 pub const MEMBER_THREAD_PREFIX: &str = "member-";
 
 mod combinators;
 mod deadlines;
 mod digest;
-#[doc(hidden)]
 pub mod memory;
 #[cfg(not(madsim))]
 mod production;

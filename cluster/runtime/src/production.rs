@@ -6,14 +6,12 @@ pub use self::task::{Task, block_on, spawn, try_block_on, yield_now};
 pub use self::time::sleep;
 
 pub mod clock;
-#[doc(hidden)]
 pub mod io_threads;
 pub mod net;
 #[cfg(not(feature = "tls"))]
 mod no_tls;
 pub mod process;
 mod random;
-#[doc(hidden)]
 pub mod siblings;
 mod task;
 mod time;

@@ -39,7 +39,6 @@ pub enum Accepted {
 /// The reason why certificates or a private key cannot be used. The text is about the PEM data,
 /// which it calls "it", so that the caller can name the file.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum TlsError {
     /// The certificate chain is missing or invalid.
     Certificate(String),

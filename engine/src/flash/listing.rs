@@ -19,7 +19,6 @@ pub struct StoredKey {
     position: Position,
 }
 
-#[doc(hidden)]
 impl Flash {
     /// Records that the memory tier has taken a copy of a key, if this tier has it. `admit` undoes that.
     pub fn mark_in_memory(&mut self, key: &[u8]) {

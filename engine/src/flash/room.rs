@@ -8,7 +8,6 @@ const SPARE_SEGMENT_COUNT: u64 = 2;
 
 impl Flash {
     /// Returns whether the tier has room, but would soon refuse keys because its disk is behind.
-    #[doc(hidden)]
     pub fn is_congested(&self) -> bool {
         let item_size_max = (self.options.segment_size / ITEM_PARTS_MIN) as usize;
         let has_space = self.filling.back().is_some_and(|filling| {

@@ -221,14 +221,12 @@ pub struct EngineStatus {
 
 impl Engine {
     /// Returns the number of the latest superblock update. Opening the log raises it.
-    #[doc(hidden)]
     pub fn generation(&self) -> u64 {
         self.superblock.generation
     }
 
     /// Returns the `generation` of the last clean stop, or 0 if a process has called
     /// `forget_stop` since. Earlier releases count as having called it.
-    #[doc(hidden)]
     pub fn stop_generation(&self) -> u64 {
         self.superblock.stop_generation
     }

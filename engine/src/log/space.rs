@@ -70,19 +70,16 @@ impl Engine {
 
     /// Returns how many bytes of segments the size limit and the device allow, without the withheld part of the
     /// reserve. Returns `None` if no limit is known.
-    #[doc(hidden)]
     pub fn capacity(&self) -> Option<u64> {
         self.segments.capacity(self.disk_io.disk.available_bytes())
     }
 
     /// Returns the size limit in bytes, or 0 if there is none.
-    #[doc(hidden)]
     pub fn size_max(&self) -> u64 {
         self.segments.size_max()
     }
 
     /// Changes the size limit of a log that was opened with one.
-    #[doc(hidden)]
     pub fn set_size_max(&mut self, bytes: u64) {
         if bytes != self.size_max() {
             self.segments.set_size_max(bytes);

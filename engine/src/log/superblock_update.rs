@@ -77,7 +77,6 @@ impl Engine {
 
     /// Begins to reset `stop_generation` in both copies, unless another update is in progress. Returns
     /// whether the reset is durable; call it until then.
-    #[doc(hidden)]
     pub fn forget_stop(&mut self) -> bool {
         if self.superblock.stop_generation == 0 {
             return !matches!(self.superblock_update, Some((SuperblockUpdate::ForgetStop, _)));

@@ -34,7 +34,6 @@ impl Store {
     }
 
     /// Counts memory of the caller against the budget, if the next write can evict for it.
-    #[doc(hidden)]
     pub fn set_reserved(&mut self, bytes: u64) {
         let can_evict = self.eviction() != Eviction::None || self.tier == super::Tier::BackedByLog;
         self.reserved_bytes = if can_evict { bytes } else { 0 };
@@ -50,7 +49,6 @@ impl Store {
 
     /// Changes the policy. The items stay in their queues, with their usage. If `Eviction::None` has left
     /// the store above its budget, `shrink_step` evicts the excess.
-    #[doc(hidden)]
     pub fn set_eviction(&mut self, eviction: Eviction) {
         if eviction != self.eviction {
             self.eviction = eviction;

@@ -23,7 +23,6 @@ impl Store {
 
     /// Returns the part of the budget beside `kept_bytes`, which is negative beyond it. Returns `None`
     /// if the store is out of addresses.
-    #[doc(hidden)]
     pub fn bytes_free(&self) -> Option<i128> {
         let free = i128::from(self.memory_bytes_max) - i128::from(self.kept_bytes());
         (!self.is_out_of_addresses()).then_some(free)
@@ -35,7 +34,6 @@ impl Store {
     }
 
     /// Returns the memory of an item in a `MemoryOnly` store, without spare capacity, in bytes.
-    #[doc(hidden)]
     pub fn item_size(key: &[u8], value_size: usize, expires_at_ms: u64) -> u64 {
         let pointer = ValuePointer { location: Location::default(), operation: 0 };
         let header = Header::new(key, value_size, 0, expires_at_ms, pointer);

@@ -24,11 +24,9 @@ use crate::index::{ItemAddress, Tag};
 const ENTRY_BYTES: u64 = 72;
 
 /// An `EvictionListener` that also gets the value's type and, for a root, its table.
-#[doc(hidden)]
 pub type TableEvictionListener = Box<dyn FnMut(&Evicted<'_>, ValueType, Option<&ChunkTable>)>;
 
 /// The chunks of one value, by number.
-#[doc(hidden)]
 #[derive(Default)]
 pub struct ChunkTable {
     chunks: HashMap<u64, Vec<u8>, FixedState>,
@@ -44,7 +42,6 @@ pub struct ChunkTable {
 }
 
 /// Edits a table. It evicts nothing; see `Store::evict_to_budget`.
-#[doc(hidden)]
 pub struct OpenTable<'a> {
     table: &'a mut ChunkTable,
     total_bytes: &'a mut u64,
@@ -170,7 +167,6 @@ impl OpenTable<'_> {
     }
 }
 
-#[doc(hidden)]
 impl Store {
     #[inline]
     pub fn table(&self, id: u64) -> Option<&ChunkTable> {

@@ -38,7 +38,6 @@ struct RecentReads {
     older: Vec<u64>,
 }
 
-#[doc(hidden)]
 impl Store {
     /// Starts or stops remembering which keys are read. That takes up to two bytes per key.
     pub fn track_reads(&mut self, is_wanted: bool) {

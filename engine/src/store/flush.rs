@@ -110,7 +110,6 @@ impl Store {
     /// calls `shrink_step` until it returns `false`, which frees the memory.
     ///
     /// In a store that is backed by a log, that holds only for all slots.
-    #[doc(hidden)]
     pub fn flush_slots(&mut self, slots: Range<u16>) {
         if slots == (0..SLOT_COUNT) {
             self.segment_usage.cleared_all();
@@ -143,7 +142,6 @@ impl Store {
     }
 
     /// Returns the number of flushed items that an iteration over a slot has to skip.
-    #[doc(hidden)]
     pub fn flushed_len_in(&self, slot: u16) -> usize {
         self.flushed.len_in(slot)
     }

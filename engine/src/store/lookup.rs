@@ -11,7 +11,6 @@ pub struct Lookup {
     pub(super) address: Option<ItemAddress>,
 }
 
-#[doc(hidden)]
 impl Store {
     /// Finds a key without recording anything. Panics if it may be spilled.
     #[inline]

@@ -369,7 +369,6 @@ impl Store {
     }
 
     /// Returns what `page_list` would if these slots had no keys.
-    #[doc(hidden)]
     pub fn empty_page_list(&self, slots: &Range<u16>) -> Vec<u8> {
         vec![0; 2 * self.segment_usage.buckets_of(slots).len()]
     }

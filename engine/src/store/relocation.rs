@@ -14,7 +14,6 @@ const BLOCK_COST: usize = 256;
 const SHARING_BLOCK_BYTES_MAX: usize = 512 << 10;
 
 /// The position of a pass over a store. The default is its start.
-#[doc(hidden)]
 #[derive(Debug, Default, Clone, Copy)]
 pub struct Relocation {
     segment: usize,
@@ -24,7 +23,6 @@ pub struct Relocation {
 
 impl Store {
     /// Continues a pass. Returns `false` if it is complete.
-    #[doc(hidden)]
     pub fn relocate_some(&mut self, position: &mut Relocation) -> bool {
         let mut work = 0;
         while position.segment < self.arena.segment_count() {

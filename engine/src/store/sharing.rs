@@ -5,7 +5,6 @@ use super::budget::STEP_WORK_MAX;
 use super::{CHANCES_MAX, Eviction, Store, Tier};
 
 /// How a store uses its memory.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Usage {
     /// See `Store::bytes_used`.
@@ -31,7 +30,6 @@ pub struct Usage {
 }
 
 /// An order in which a store can offer its items for eviction.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Order {
     /// By the time at which they entered Young.
@@ -43,7 +41,6 @@ pub enum Order {
 }
 
 /// The items that a store examines before it is the turn of another one.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Turn {
     pub order: Order,
@@ -74,7 +71,6 @@ impl Sharing {
 
 impl Store {
     /// Sets the time by which items and accesses are dated. It must not decrease.
-    #[doc(hidden)]
     pub fn set_time(&mut self, now_us: u64) {
         self.arena.set_time(now_us);
         if std::mem::take(&mut self.sharing.is_accessed) {
@@ -82,7 +78,6 @@ impl Store {
         }
     }
 
-    #[doc(hidden)]
     pub fn usage(&self) -> Usage {
         let bytes = self.bytes_used();
         let value_count = self.arena.resident_len() as u64;
@@ -109,7 +104,6 @@ impl Store {
 
     /// Evicts about `bytes` bytes, or as much as one `shrink_step`, although the store is within its
     /// budget. Returns `false` if it can evict no more.
-    #[doc(hidden)]
     pub fn evict_some(&mut self, bytes: u64) -> bool {
         self.sharing.has_evicted_early = true;
         // The policy sizes its queues by the budget.
@@ -121,7 +115,6 @@ impl Store {
     }
 
     /// Like `evict_some`, within a turn. An item that is in use is evicted only if `is_urgent`, after many in a row.
-    #[doc(hidden)]
     pub fn evict_in_turn(&mut self, bytes: u64, turn: Turn, is_urgent: bool) -> bool {
         self.sharing.has_evicted_early = true;
         self.sharing.turn_queue =
@@ -149,13 +142,11 @@ impl Store {
     }
 
     /// Leaves the open misses to the turn of another store.
-    #[doc(hidden)]
     pub fn forget_open_misses(&mut self) {
         self.policy.set_open_miss_count(0);
     }
 
     /// Makes `wants_spill` independent of the budget, because other stores need the memory.
-    #[doc(hidden)]
     pub fn set_must_spill(&mut self, must_spill: bool) {
         self.must_spill = must_spill;
     }

@@ -10,7 +10,6 @@ use super::{Eviction, Store, Tier};
 use crate::index::{ItemAddress, Tag};
 
 /// An `Eviction` with the keys that it applies to.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct EvictionPolicy {
     eviction: Eviction,
@@ -94,7 +93,6 @@ impl From<Eviction> for EvictionPolicy {
     }
 }
 
-#[doc(hidden)]
 impl Store {
     pub fn eviction_policy(&self) -> EvictionPolicy {
         EvictionPolicy { eviction: self.eviction, victims: self.victims }

@@ -82,27 +82,23 @@ impl Store {
 
     /// Lets a store with an ordered index spill keys, which `walk_range` then still visits. A caller that begins
     /// to clear slots must clear all of them, because a spilled key cannot be removed from that index by itself.
-    #[doc(hidden)]
     pub fn allow_ordered_spill(&mut self) {
         self.may_spill_ordered = true;
     }
 
     /// Lets an empty store spill keys with an expiry time, and those of any type without chunks or a timer. The
     /// caller must then reload keys with `reload_expiring`, and find the expired ones through `due_segments`.
-    #[doc(hidden)]
     pub fn allow_extended_spill(&mut self) {
         assert!(self.is_empty(), "the queue of a key does not change");
         self.is_spill_extended = true;
     }
 
     /// Keeps the keys that expire by this time from being spilled, unless they are many.
-    #[doc(hidden)]
     pub fn keep_keys_due_by(&mut self, time_ms: u64) {
         self.kept_until_ms = time_ms;
     }
 
     /// Returns the size of a key's value, or an upper bound if the key may be spilled.
-    #[doc(hidden)]
     pub fn value_size_bound(&self, slot: u16, key: &[u8]) -> Option<u32> {
         match self.peek_unspilled(slot, key) {
             Some(found) => Some(found.size),
@@ -119,7 +115,6 @@ impl Store {
     }
 
     /// Like `spill`, but `is_held` also gets the key's rank.
-    #[doc(hidden)]
     pub fn spill_except(&mut self, count_max: usize, is_held: impl Fn(u16, Rank) -> bool) -> usize {
         let before = self.spill_table.len();
         let count = if self.may_spill() { count_max.min(self.key_only_len()) } else { 0 };
@@ -178,7 +173,6 @@ impl Store {
     }
 
     /// Like `reload`, for a key that may have an expiry time.
-    #[doc(hidden)]
     pub fn reload_expiring(
         &mut self,
         slot: u16,
@@ -265,7 +259,6 @@ impl Store {
     }
 
     /// Like `may_be_spilled`, for the spilled keys that have an expiry time.
-    #[doc(hidden)]
     pub fn may_be_spilled_with_expiry(&self, slot: u16, key: &[u8]) -> bool {
         self.spilled_addresses(slot, Tag::of(self.hash(key)))
             .any(|address| self.spill_table.expires(address))

@@ -53,7 +53,6 @@ struct Times {
 
 impl Store {
     /// Returns the segments that may have spilled keys which expire by `time_ms`.
-    #[doc(hidden)]
     pub fn due_segments(&self, time_ms: u64) -> impl Iterator<Item = DueSegment> {
         let summaries = self.spill_table.expiries().by_segment.iter();
         let due = summaries.filter(move |(_, summary)| summary.times.earliest_ms <= time_ms);
@@ -65,7 +64,6 @@ impl Store {
     }
 
     /// Forgets the expiry times of a segment's spilled keys. The caller reloads or notes each of those keys.
-    #[doc(hidden)]
     pub fn begin_expiry_sweep(&mut self, segment: u32) {
         if let Some(summary) = self.spill_table.expiries_mut().by_segment.get_mut(&segment) {
             summary.times = Times::default();
@@ -73,7 +71,6 @@ impl Store {
     }
 
     /// Records the expiry time of a key that a sweep leaves spilled.
-    #[doc(hidden)]
     pub fn note_spilled_expiry(&mut self, segment: u32, expires_at_ms: u64) {
         if let Some(summary) = self.spill_table.expiries_mut().by_segment.get_mut(&segment) {
             summary.times.add(expires_at_ms);

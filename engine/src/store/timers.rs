@@ -65,7 +65,6 @@ impl Timers {
 
 impl Store {
     /// Returns the keys whose timers are due, in the accepted slots. The slot that has waited longest comes first.
-    #[doc(hidden)]
     pub fn due_timers(
         &self,
         now_ms: u64,
@@ -84,7 +83,6 @@ impl Store {
     }
 
     /// Changes a key's timer, if it has one, until its value is stored again.
-    #[doc(hidden)]
     pub fn update_timer(&mut self, key: &[u8], update: impl FnOnce(u64) -> u64) {
         let at_ms = self.timers.by_key.get(key).copied().map(update);
         self.timers.set((self.slot_of)(key), key, at_ms);

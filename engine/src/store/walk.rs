@@ -75,7 +75,6 @@ impl Store {
     }
 
     /// Like `keys_from` in a `MemoryOnly` store, up to a rank number. It reads no item beyond that.
-    #[doc(hidden)]
     pub fn keys_between(
         &self,
         slot: u16,
@@ -90,7 +89,6 @@ impl Store {
 
     /// Returns those items of a `MemoryOnly` store that have been read, or the others, each with its
     /// slot and type. They come in the order of memory, which is fast and keeps their order of age.
-    #[doc(hidden)]
     pub fn items_by_age(
         &self,
         was_read: bool,
@@ -207,7 +205,6 @@ impl Store {
     }
 
     /// Returns a number that grows with a key's recent uses, if the policy is `lfu`.
-    #[doc(hidden)]
     pub fn frequency(&self, key: &[u8]) -> Option<u8> {
         self.policy.frequency(self.hash(key))
     }
@@ -249,7 +246,6 @@ impl Store {
     }
 
     /// Like `enable_ordered_index`, for a store that may have keys, none of which is spilled or flushed.
-    #[doc(hidden)]
     pub fn build_ordered_index(&mut self) {
         assert!(self.spilled_len() == 0 && self.flushed.len() == 0, "all keys have their items");
         let mut ordered_index = OrderedIndex::default();

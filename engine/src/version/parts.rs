@@ -41,7 +41,6 @@ pub struct Increments {
     pub(super) cells: Cells,
 }
 
-#[doc(hidden)]
 impl VersionSet {
     pub fn is_abridged(&self) -> bool {
         !matches!(self.elements, Elements::Pages(_))

@@ -103,7 +103,6 @@ impl Kind {
     }
 }
 
-#[doc(hidden)]
 impl VersionSet {
     /// Returns whether the set has only strings and deletes.
     pub fn is_plain(&self) -> bool {

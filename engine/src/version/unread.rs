@@ -13,7 +13,6 @@ use super::page::{PAGE_SIZE_MAX, Page};
 use super::parts::Delta;
 use super::typed::{Current, Edit, Kind};
 
-#[doc(hidden)]
 impl VersionSet {
     /// Turns a root with an index into a set whose pages are unread. Returns whether it had an index.
     pub fn open_index(&mut self) -> bool {

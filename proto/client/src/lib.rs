@@ -9,9 +9,27 @@
 //! **Invariant.** A client never retries a command that may have been executed, because only the
 //! caller knows whether the command is idempotent. The exception is `snapshot`, whose requests are
 //! safe to retry. Every error states whether the command may have been executed.
+//!
+//! ```no_run
+//! use evenkeel_client::{Client, Connector, Options, Security};
+//!
+//! # async fn connect(address: std::net::SocketAddr, ca: &[u8], key: &str) -> Result<(), Box<dyn std::error::Error>> {
+//! let security = Security::default()
+//!     .with_tls(Connector::from_pem(Some(ca), None)?)
+//!     .with_server_name(address, "localhost")
+//!     .with_token(key);
+//! let mut client = Client::connect_secure(address, Options::default(), &security).await?;
+//! # Ok(())
+//! # }
+//! ```
+
+#![warn(missing_docs)]
 
 pub use client::{Client, Options};
 pub use error::ClientError;
+pub use evenkeel_runtime::tls::Connector;
+pub use evenkeel_wire::error::ErrorKind;
+pub use evenkeel_wire::reply::{Protocol, Reply, ReplyError};
 pub use fill::FillOptions;
 pub use identity::ClusterIdentity;
 pub use security::{Denial, Security};

@@ -21,7 +21,7 @@ pub use self::channel::Channel;
 mod channel;
 
 /// The package `evenkeel.v1`.
-#[allow(missing_docs, unused_qualifications, clippy::too_many_lines, reason = "generated code")]
+#[allow(unused_qualifications, clippy::too_many_lines, reason = "generated code")]
 #[allow(clippy::allow_attributes_without_reason, reason = "generated code")]
 pub mod v1 {
     include!(concat!(env!("OUT_DIR"), "/evenkeel.v1.rs"));

@@ -24,7 +24,6 @@ pub fn read_dump(mut input: impl Read, key: Key, visitor: &mut impl Visitor) -> 
 
 /// Like `read_dump`, but skips a string value over `value_bytes_max`, and fails if the compressed parts expand to far
 /// more than the elements in them.
-#[doc(hidden)]
 pub fn read_bounded_dump(
     mut payload: &[u8],
     value_bytes_max: u64,

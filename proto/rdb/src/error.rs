@@ -9,7 +9,6 @@ pub(crate) type Result<T, E = Cause> = std::result::Result<T, E>;
 
 /// The cause and the place of a failure to read.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Error {
     pub(crate) cause: Cause,
     pub(crate) offset: u64,

@@ -10,12 +10,10 @@ pub trait Visitor {
     fn visit(&mut self, event: Event) -> ControlFlow<()>;
 
     /// Receives the name of data that is passed over, and is not the value of a key.
-    #[doc(hidden)]
     fn pass_over(&mut self, _omission: Omission) {}
 }
 
 /// Data that is not the value of a key.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Omission {
     /// A function library with this name.
@@ -34,7 +32,6 @@ impl<F: FnMut(Event) -> ControlFlow<()>> Visitor for F {
 
 /// Unless reading fails, every key gives `Begin`, zero or more elements, and `End` or `Skipped`.
 #[derive(Clone, Debug, PartialEq)]
-#[non_exhaustive]
 pub enum Event {
     /// The start of a key. A name over the size limit is reported as empty, and its key is skipped.
     Begin(Key, Kind),
@@ -50,7 +47,6 @@ pub enum Event {
 
 /// A key without its value.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Key {
     /// The database number, as in `SELECT`.
     pub database: u64,
@@ -69,7 +65,6 @@ impl Key {
 
 /// The data type of a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[non_exhaustive]
 pub enum Kind {
     /// One [`Element::Bytes`].
     String,
@@ -89,7 +84,6 @@ pub enum Kind {
 
 /// The reason why a value was passed over.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Skip {
     /// The value belongs to a module and has this 9-character type name.
     Module(String),
@@ -104,7 +98,6 @@ pub enum Skip {
 
 /// A part of a value.
 #[derive(Clone, Debug, PartialEq)]
-#[non_exhaustive]
 pub enum Element {
     /// A string value, a list element or a set member.
     Bytes(Vec<u8>),
@@ -172,7 +165,6 @@ pub enum Element {
 
 /// The ID of a stream entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[non_exhaustive]
 pub struct StreamId {
     /// The time part.
     pub ms: u64,
@@ -195,7 +187,6 @@ impl fmt::Display for StreamId {
 
 impl Element {
     /// Returns the bytes of the element's strings.
-    #[doc(hidden)]
     pub fn size(&self) -> usize {
         match self {
             Element::Bytes(name)

@@ -39,18 +39,14 @@ mod reader;
 mod stream;
 mod template;
 mod value;
-#[doc(hidden)]
 mod writer;
 
-#[doc(hidden)]
 pub use dump::read_bounded_dump;
 pub use dump::read_dump;
 pub use error::Error;
-#[doc(hidden)]
 pub use event::Omission;
 pub use event::{Element, Event, Key, Kind, Skip, StreamId, Visitor};
 pub use file::read_file;
-#[doc(hidden)]
 pub use writer::{DumpWriter, has_valid_footer};
 
 /// The size of the largest element or name that is read, before and after decompression. A packed node, such

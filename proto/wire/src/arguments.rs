@@ -168,21 +168,18 @@ enum ListSource<'a> {
 
 impl<'a> List<'a> {
     /// Creates a view of owned arguments.
-    #[doc(hidden)]
     #[inline]
     pub fn of(arguments: &'a [Bytes]) -> List<'a> {
         List { source: ListSource::Shared(arguments), first: 0, end: arguments.len() as u32 }
     }
 
     /// Leaves out the first arguments.
-    #[doc(hidden)]
     #[inline]
     pub fn skip(self, count: u32) -> List<'a> {
         List { first: self.first.saturating_add(count).min(self.end), ..self }
     }
 
     /// Copies the arguments into one shared allocation.
-    #[doc(hidden)]
     pub fn to_bytes(self) -> Vec<Bytes> {
         if let Some((buffer, ranges @ [(first, _), .., (_, last)])) = self.ranges() {
             // The few bytes of framing between the arguments cost less than a copy of each.
@@ -201,7 +198,6 @@ impl<'a> List<'a> {
     }
 
     /// Returns the size of all arguments, in bytes.
-    #[doc(hidden)]
     #[inline]
     pub fn size(self) -> usize {
         match self.ranges() {
@@ -211,7 +207,6 @@ impl<'a> List<'a> {
     }
 
     /// Like `iter().for_each`, but faster.
-    #[doc(hidden)]
     #[inline]
     pub fn for_each(self, mut visit: impl FnMut(&'a [u8])) {
         match self.ranges() {

@@ -10,7 +10,6 @@ use crate::arguments::List;
 
 mod administration;
 mod error;
-#[doc(hidden)]
 pub mod options;
 mod owned;
 mod parse;

@@ -62,10 +62,8 @@ pub enum ErrorKind {
     /// The value is corrupt on disk, and there is no other replica.
     ValueLost,
     /// A step of a transaction met another request. Only nodes get this error.
-    #[doc(hidden)]
     Conflict,
     /// Keys have left the range that was asked. Only nodes get this error.
-    #[doc(hidden)]
     RangeMoved,
 }
 

@@ -12,7 +12,6 @@ pub const BULK_SIZE_MAX: usize = 8 * 1024 * 1024;
 
 /// Maximum size of a string that one `SET` writes or one `GET` returns, in bytes. A node moves it in parts. Two such
 /// replies stay below the default limit on a client's unread replies.
-#[doc(hidden)]
 pub const LARGE_STRING_SIZE_MAX: usize = 120 * 1024 * 1024;
 
 /// Maximum size of a key, in bytes. Keys are limited more tightly than values because they appear

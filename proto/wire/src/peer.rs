@@ -30,7 +30,6 @@ pub mod multi_master;
 pub mod primary_replica;
 pub mod pubsub;
 pub mod raft;
-#[doc(hidden)]
 pub mod relay;
 
 use consensus::ConsensusBatch;
@@ -85,7 +84,6 @@ pub enum Message {
 
 /// Any frame that this release knows.
 #[derive(Debug, Clone, PartialEq)]
-#[non_exhaustive]
 pub enum AnyMessage {
     /// A frame that every release knows.
     Base(Message),
@@ -100,14 +98,12 @@ pub enum AnyMessage {
     /// Subscriptions, a publication or changes of keys.
     PubSub(Box<pubsub::Frame>),
     /// The first frame of a relayed connection, which is sent only from cluster version 6 on.
-    #[doc(hidden)]
     Relay(Box<relay::Relay>),
 }
 
 /// A frame could not be encoded or decoded. After a decoding error, the caller should log the error
 /// and close the connection.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum PeerError {
     /// The remote side uses a different protocol.
     #[error("not an Evenkeel peer: frame magic is {found:#06x}, expected {MAGIC:#06x}")]

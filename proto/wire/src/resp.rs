@@ -86,7 +86,6 @@ pub enum Parse<'a> {
 /// The request violates the protocol or exceeds a limit. `Display` gives the error reply, including
 /// its error code, and follows the wording of Redis.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum ProtocolError {
     /// The argument count is not a valid 64-bit integer.
     #[error("ERR Protocol error: invalid multibulk length")]

@@ -10,13 +10,11 @@ use crate::arguments::List;
 mod hints;
 mod name_table;
 mod names;
-#[doc(hidden)]
 pub mod permissions;
 mod replies;
 mod rows;
 mod spec;
 
-#[doc(hidden)]
 pub use name_table::NameTable;
 pub use names::Name;
 pub(crate) use replies::printable;

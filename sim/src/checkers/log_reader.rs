@@ -54,7 +54,6 @@ pub struct Record {
 
 /// A way in which the files violate the documented format.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[expect(missing_docs, reason = "the error messages describe the variants")]
 pub enum Error {
     #[error("neither copy of the superblock is valid")]
     Superblock,

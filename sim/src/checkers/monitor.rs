@@ -39,7 +39,6 @@ const DISK_WAIT_MAX: Micros = Micros(200_000);
 static EVENT_COUNT_MAX: AtomicU64 = AtomicU64::new(u64::MAX);
 
 /// Makes the run of this process fail soon after this many events.
-#[doc(hidden)]
 pub fn limit_events(count_max: u64) {
     EVENT_COUNT_MAX.store(count_max, Ordering::Relaxed);
 }

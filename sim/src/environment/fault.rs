@@ -1,5 +1,4 @@
 //! The faults that can be injected into a cluster. Each can be printed and stored in a repro file.
-#![expect(missing_docs, reason = "each variant's comment explains its fields")]
 
 use std::cell::Cell;
 use std::fmt;

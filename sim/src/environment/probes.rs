@@ -112,7 +112,6 @@ pub fn line() -> String {
 }
 
 /// Returns the line `pairs: PROBE+FAULT ..`, which `cargo sim` collects from its runs.
-#[doc(hidden)]
 pub fn pairs_line() -> String {
     let pairs = PAIRS.lock().expect("a run has one thread");
     let words = pairs.iter().map(|(probe, fault)| format!(" {}+{fault}", probe.name()));

@@ -118,7 +118,6 @@ impl DecisionRecord {
     }
 
     /// Returns the entry with these commands after its step, unless the step shows them already.
-    #[doc(hidden)]
     pub fn with_commands(&self, commands: Option<&str>) -> DecisionRecord {
         let step = self.split_commands().map_or(&*self.steps, |(step, _)| step);
         let steps = match commands.filter(|_| self.is_abbreviated()) {
@@ -139,7 +138,6 @@ impl DecisionRecord {
     }
 
     /// Returns true if the entry is of a workload that the command model has replaced.
-    #[doc(hidden)]
     pub fn is_outdated(&self) -> bool {
         use NamedWorkload::{Appends, CachedCollections, FieldTtls, Scripts};
         let is_step = self.steps.starts_with(char::is_lowercase) && !self.steps.contains("model:");

@@ -27,7 +27,6 @@ mod named_workloads;
 pub(crate) mod one_failure;
 mod replication;
 mod settings;
-#[doc(hidden)]
 pub mod small;
 #[cfg(test)]
 mod tests;

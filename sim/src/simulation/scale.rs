@@ -22,7 +22,6 @@ const MEASURED_TIME: Duration = Duration::from_secs(10);
 
 /// What the nodes send in a second.
 #[derive(Debug, Clone, Copy)]
-#[non_exhaustive]
 pub struct Rates {
     /// The mean of all nodes.
     pub mean: u64,
@@ -34,7 +33,6 @@ pub struct Rates {
 
 /// The figures for one cluster size.
 #[derive(Debug, Clone, Copy)]
-#[non_exhaustive]
 pub struct Figures {
     /// Writes to sockets.
     pub writes: Rates,

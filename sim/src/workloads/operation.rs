@@ -61,7 +61,6 @@ impl Role {
 /// One operation of an auxiliary client. Keys are given by index, modulo the number of keys.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-#[expect(missing_docs, reason = "each variant's comment explains its fields")]
 pub enum WorkloadOp {
     /// Closes the current session and connects to a node.
     Connect(Role),

@@ -14,7 +14,6 @@ pub enum Server {
 
 /// A behaviour of Evenkeel that Redis does not have.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Difference {
     /// `KEYRANGE` exists.
     KeyRange,

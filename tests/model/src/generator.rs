@@ -144,7 +144,6 @@ impl Generator {
     }
 
     /// Lets transactions have `DBSIZE`, `KEYS` and `FLUSHDB` among their commands.
-    #[doc(hidden)]
     pub fn assume_one_shard(&mut self) {
         self.has_one_shard = true;
     }

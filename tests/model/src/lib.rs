@@ -21,12 +21,10 @@ mod checker;
 mod commands;
 mod difference;
 mod generator;
-#[doc(hidden)]
 pub mod history;
 mod random;
 mod reply;
 pub mod scan;
-#[doc(hidden)]
 pub mod script;
 mod state;
 pub mod text;
@@ -36,16 +34,13 @@ pub use self::checker::{Checker, Mismatch};
 pub use self::commands::{covers_keyspace, has_model};
 pub use self::difference::{Difference, Server};
 pub use self::generator::{Generator, GeneratorOptions};
-#[doc(hidden)]
 pub use self::generator::{SHORT_LIFETIME_MS_MAX, Theme};
-#[doc(hidden)]
 pub use self::random::Random;
 pub use self::reply::Reply;
 pub use self::state::{Interval, Time};
 
 /// In a generated `RESTORE`, the client replaces this word with the reply to its last `DUMP`, unless
 /// that was null. The checker takes the command as it was generated.
-#[doc(hidden)]
 pub const LAST_DUMP: &[u8] = b"last-dump";
 
 /// A command's name and arguments.

@@ -62,7 +62,6 @@ const SCRUB_HOURS_MAX: u64 = 24 * 366;
 
 /// A configuration error, including the source of the offending setting.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub(crate) enum ConfigError {
     /// The file is not YAML, or not a mapping.
     #[error("{origin} is not a YAML mapping: {reason}")]

@@ -141,8 +141,6 @@ impl Summary {
                 let location = format!("{size} bytes at byte {offset} of segment {segment}");
                 self.damage.push(format!("{location}, {cause}"));
             }
-            // Ignore kinds of findings that this command does not display.
-            _ => {}
         }
     }
 

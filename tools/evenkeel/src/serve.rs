@@ -307,25 +307,29 @@ async fn start_node(
 ) -> Result<Rc<Node>, Failure> {
     let disk = open_disk_with(&config.node.dir, config.storage.io.into())
         .map_err(|error| disk_failure(config, &error))?;
-    let mut options = StartOptions::default();
-    options.cache_disk = cache_disk(config, encryption.as_ref())?;
-    options.default_ttls_ms =
-        [config.keyspaces.default.default_ttl.0, config.keyspaces.cache.default_ttl.0];
-    options.default_policy = Some(config.keyspaces.default.eviction.policy());
-    options.default_when_full = config.keyspaces.default.when_full.into();
-    options.cache_policy = Some(config.keyspaces.cache.eviction.policy());
-    options.memory_pool_bytes = member.server_config().memory_pool_bytes();
-    options.process_memory = process_memory(config).map(|process| member.share_memory(process));
-    options.member_count = config.node.members;
-    options.listening_time = LISTENING_TIME;
-    options.needs_data = config.node.members <= member.number;
-    options.siblings = member.siblings(&config.node.name);
-    options.warm_restart = Some(WarmRestartOptions {
-        file: Box::new(save_file),
-        is_enabled: config.node.warm_restart,
-        shutdown_timeout: Duration::from_millis(config.node.shutdown_timeout_ms),
-    });
-    options.profile = config.node.profile();
+    let mut options = StartOptions {
+        cache_disk: cache_disk(config, encryption.as_ref())?,
+        default_ttls_ms: [
+            config.keyspaces.default.default_ttl.0,
+            config.keyspaces.cache.default_ttl.0,
+        ],
+        default_policy: Some(config.keyspaces.default.eviction.policy()),
+        default_when_full: config.keyspaces.default.when_full.into(),
+        cache_policy: Some(config.keyspaces.cache.eviction.policy()),
+        memory_pool_bytes: member.server_config().memory_pool_bytes(),
+        process_memory: process_memory(config).map(|process| member.share_memory(process)),
+        member_count: config.node.members,
+        listening_time: LISTENING_TIME,
+        needs_data: config.node.members <= member.number,
+        siblings: member.siblings(&config.node.name),
+        warm_restart: Some(WarmRestartOptions {
+            file: Box::new(save_file),
+            is_enabled: config.node.warm_restart,
+            shutdown_timeout: Duration::from_millis(config.node.shutdown_timeout_ms),
+        }),
+        profile: config.node.profile(),
+        ..StartOptions::default()
+    };
     options.join.clone_from(&config.cluster.join);
     options.added_nodes.clone_from(&config.cluster.added_nodes);
     options.pipeline_ordering = match config.cluster.pipeline_order {

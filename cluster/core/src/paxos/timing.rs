@@ -40,7 +40,6 @@ impl Default for Timing {
 impl Timing {
     /// Sets the silence after which a leader counts as failed. Leases keep their length, so nodes with different
     /// timeouts are safe together.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_failure_timeout(self, timeout: Micros) -> Timing {
         Timing { election_min: timeout, election_max: Micros(2 * timeout.0), ..self }
@@ -48,7 +47,6 @@ impl Timing {
 
     /// Lengthens a timeout of another failure detector by the factor by which `election_min` exceeds its usual
     /// number of heartbeats.
-    #[doc(hidden)]
     pub fn scale(&self, timeout: Micros) -> Micros {
         let usual = DEFAULT.election_min.0 / DEFAULT.heartbeat.0 * self.heartbeat.0;
         Micros(timeout.0 * self.election_min.0.max(usual) / usual)

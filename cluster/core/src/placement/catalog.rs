@@ -33,7 +33,6 @@ use super::slots::SLOT_COUNT;
 use super::{MapError, NAME_SIZE_MAX, NodeInfo, PlacementMap, VOTER_COUNT_MAX};
 use crate::consensus::{Configuration, ReplicaId};
 
-#[doc(hidden)]
 pub mod built_in;
 mod codec;
 mod command;
@@ -46,7 +45,6 @@ pub mod plan;
 mod profile;
 mod ranges;
 mod rebalancing;
-#[doc(hidden)]
 pub mod redis_port;
 #[cfg(test)]
 mod tests;
@@ -93,67 +91,47 @@ pub const VERSION_LEARNERS: u32 = 3;
 /// tables in memory, and reports long work to the peers.
 pub const VERSION_BULK_WORK: u32 = 4;
 /// The first cluster version whose leaders save the whole reply to a run of pipelined commands.
-#[doc(hidden)]
 pub const VERSION_RUNS: u32 = 5;
 /// The first cluster version whose nodes combine HyperLogLogs and bitmaps for a coordinator.
-#[doc(hidden)]
 pub const VERSION_FOLDS: u32 = 5;
 /// The first cluster version in which the writes and the copies of a primary-replica keyspace survive the
 /// failure of one node.
-#[doc(hidden)]
 pub const VERSION_ONE_FAILURE: u32 = 5;
 /// The first cluster version in which the built-in keyspaces and the eviction policy can be altered, and
 /// in which other keyspaces can have TTL jitter and an ordered index.
-#[doc(hidden)]
 pub const VERSION_SETTINGS: u32 = 5;
 /// The first cluster version whose nodes send their clients' commands to `MONITOR`.
-#[doc(hidden)]
 pub const VERSION_MONITOR: u32 = 5;
 /// The first cluster version whose nodes keep their in-memory keyspaces through a planned restart.
-#[doc(hidden)]
 pub const VERSION_WARM_RESTARTS: u32 = 5;
 /// The first cluster version that stores small collections in the compact encoding.
-#[doc(hidden)]
 pub const VERSION_COMPACT: u32 = 5;
 /// The first cluster version whose multi-master keyspaces have counters, hashes, sets and sorted sets.
-#[doc(hidden)]
 pub const VERSION_MERGING_TYPES: u32 = 5;
 /// The first cluster version whose nodes know `HSETEX` and the other commands of Valkey 9, and evaluate `FLUSHDB`,
 /// `DBSIZE` and `KEYS` within a transaction.
-#[doc(hidden)]
 pub const VERSION_VALKEY_9: u32 = 5;
 /// The first cluster version that has sparse strings, and dumps and restores a large value in parts.
-#[doc(hidden)]
 pub const VERSION_LARGE_VALUES: u32 = 5;
 /// The first cluster version that has `KeyspaceEntry::inherits_eviction`.
-#[doc(hidden)]
 pub const VERSION_INHERITED_EVICTION: u32 = 6;
 /// The first cluster version whose nodes relay whole connections around a broken link.
-#[doc(hidden)]
 pub const VERSION_RELAYS: u32 = 6;
 /// The first cluster version whose save files record how long the stop took.
-#[doc(hidden)]
 pub const VERSION_SAVE_TRAILER: u32 = 6;
 /// The first cluster version whose leaders serve `GET`s that arrive in the frames of primary-replica requests.
-#[doc(hidden)]
 pub const VERSION_SLICED_READS: u32 = 6;
 /// The first cluster version that stores the nodes of collections with indexes.
-#[doc(hidden)]
 pub const VERSION_NODE_INDEXES: u32 = 6;
 /// A release that supports this cluster version can receive a snapshot as a live copy.
-#[doc(hidden)]
 pub const VERSION_LIVE_COPIES: u32 = 6;
 /// The cluster version at which `SET`, `GET` and `BITOP` move large strings in pages.
-#[doc(hidden)]
 pub const VERSION_STRING_PAGES: u32 = 6;
 /// The cluster version at which multi-master keyspaces take transactions, keep expired content and index their pages.
-#[doc(hidden)]
 pub const VERSION_MERGING_TTLS: u32 = 6;
 /// The cluster version from which a server can run several members; see `servers`.
-#[doc(hidden)]
 pub const VERSION_SERVERS: u32 = 6;
 /// The cluster version from which a node with tracking clients gets only the changes in the hash slots that it needs.
-#[doc(hidden)]
 pub const VERSION_QUIET_SLOTS: u32 = 6;
 /// The cluster version from which a node stores how far the logs of its peers were durable.
 pub const VERSION_PEER_LENGTHS: u32 = 7;
@@ -171,12 +149,10 @@ pub const SHARD_TOTAL_MAX: usize = 8_192;
 /// The smallest memory budget of a keyspace, in bytes.
 pub const MEMORY_BYTES_MIN: u64 = 64 * 1024;
 /// In place of a budget: the keyspace shares the memory of each node that has a limit.
-#[doc(hidden)]
 pub const MEMORY_AUTO: u64 = 0;
 /// The longest default TTL, in milliseconds: 100 years.
 pub const DEFAULT_TTL_MS_MAX: u64 = 100 * 365 * 24 * 3_600_000;
 /// More jitter would change a TTL too much.
-#[doc(hidden)]
 pub const TTL_JITTER_PERCENT_MAX: u8 = 50;
 /// The name of the primary-replica keyspace that a new cluster starts with.
 pub const SHARED_NAME: &str = "shared";
@@ -236,7 +212,6 @@ pub struct Catalog {
 
 /// A keyspace and the placement of its shards.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-#[non_exhaustive]
 pub struct KeyspaceEntry {
     /// The keyspace's id.
     pub id: KeyspaceId,
@@ -256,7 +231,6 @@ pub struct KeyspaceEntry {
     pub when_full: WhenFull,
     /// The keyspace is a database that has copied `when_full: evict` from its database 0, and evicts
     /// only while that one does. See `in_effect`.
-    #[doc(hidden)]
     pub inherits_eviction: bool,
     /// The TTL of a key that is written without one, in milliseconds, or 0 for none.
     pub default_ttl_ms: u64,
@@ -280,7 +254,6 @@ pub struct KeyspaceEntry {
 
 /// The placement of one shard of a keyspace in the catalog.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-#[non_exhaustive]
 pub struct Shard {
     /// The nodes that should hold a copy.
     pub replicas: Configuration,

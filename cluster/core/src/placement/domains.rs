@@ -19,7 +19,6 @@ pub(super) type Overlap = [usize; KINDS.len()];
 
 /// A zone or a host that holds several replicas of some shards.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Colocation {
     /// `zone` or `host`.
     pub kind: &'static str,

@@ -23,7 +23,6 @@ mod view;
 
 /// The state of a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum MemberState {
     /// It takes replicas and leaders.
     Ready,
@@ -41,7 +40,6 @@ pub enum MemberState {
 
 /// What the placement leader knows beyond the map.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct Observed {
     /// The state of each member. A missing one is `Down`.
     pub members: BTreeMap<ReplicaId, MemberState>,
@@ -55,7 +53,6 @@ pub struct Observed {
 
 /// The changes to make now, and the work that remains.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Step {
     /// The new replicas of the shards that begin to move.
     pub moves: Vec<(ShardId, Configuration)>,

@@ -35,7 +35,6 @@ pub fn split_name(member: &str) -> (&str, u8) {
 
 impl PlacementMap {
     /// Returns the name of the server that runs the member or pending member with this name.
-    #[doc(hidden)]
     pub fn server_of<'a>(&self, name: &'a str) -> &'a str {
         match split_name(name) {
             (server, 1..) if self.has_server(server) => server,
@@ -44,31 +43,26 @@ impl PlacementMap {
     }
 
     /// Iterates over the first member of each server.
-    #[doc(hidden)]
     pub fn servers(&self) -> impl Iterator<Item = &NodeInfo> + Clone {
         self.nodes.iter().filter(|node| !self.is_further_member(&node.name))
     }
 
     /// Iterates over the member with this name and, if that is the name of a server, over its further members.
-    #[doc(hidden)]
     pub fn members_of(&self, name: &str) -> impl Iterator<Item = &NodeInfo> {
         self.nodes.iter().filter(move |node| self.is_part_of(&node.name, name))
     }
 
     /// Returns whether `member` is the node `name`, or one of the members of that server.
-    #[doc(hidden)]
     pub fn is_part_of(&self, member: &str, name: &str) -> bool {
         member == name || self.server_of(member) == name
     }
 
     /// Returns whether a name belongs to a server, and is not that of its first member.
-    #[doc(hidden)]
     pub fn is_further_member(&self, name: &str) -> bool {
         self.server_of(name) != name
     }
 
     /// Returns whether two members run in one process.
-    #[doc(hidden)]
     pub fn are_siblings(&self, one: ReplicaId, other: ReplicaId) -> bool {
         let server = |replica| Some(self.server_of(&self.node(replica)?.name));
         server(one).is_some_and(|name| Some(name) == server(other))

@@ -18,7 +18,6 @@ const SPREAD_COUNT: usize = 3;
 
 /// What the leader of the placement group knows of a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Health {
     /// It is connected and has the log.
     Ready,

@@ -27,8 +27,8 @@ const PATIENCE_TIMEOUTS: u64 = 8;
 /// A node that has saved its copies is given up after this many times that patience.
 const RESTART_PATIENCES: u64 = 4;
 
-/// In `Heartbeat::suspects`, stands for `Status::has_saved_copies`. No member has this id, and the
-/// released struct can get no further field.
+/// In `Heartbeat::suspects`, stands for `Status::has_saved_copies`. No member has this id, and
+/// peers of release 0.5.0 send it so.
 const SAVED_COPIES: ReplicaId = ReplicaId(0);
 
 /// Requests a lease, grants one, and reports the sender's state.

@@ -57,7 +57,6 @@ impl Restored {
 
 impl Replicator {
     /// Returns the copies that are worth saving: those that a failover could choose.
-    #[doc(hidden)]
     pub fn saved_copies(&self) -> SavedCopies {
         if let Some(pending) = &self.restored.pending {
             return pending.clone();
@@ -74,13 +73,11 @@ impl Replicator {
     }
 
     /// Returns whether this node's copy of a shard is still the one that it has restored.
-    #[doc(hidden)]
     pub fn is_restored(&self, id: ShardId) -> bool {
         self.restored.contains(id)
     }
 
     /// Returns whether `Input::MapConfirmed` has arrived.
-    #[doc(hidden)]
     pub fn has_confirmed_map(&self) -> bool {
         self.leases.is_started()
     }
@@ -126,7 +123,6 @@ impl Replicator {
 
     /// Returns whether this node will save its copies, and too few voters remain for any node to serve
     /// them. A handover would then only fill the memory of the nodes that stop last.
-    #[doc(hidden)]
     pub fn stops_with_cluster(&self, now: Micros) -> bool {
         self.leases.will_save() && !self.leases.has_remaining_quorum(now)
     }

@@ -5,7 +5,6 @@ use crate::consensus::{Micros, ReplicaId};
 
 impl Replica {
     /// Takes note that a node, which may be this one, has been alive but busy for `duration`.
-    #[doc(hidden)]
     pub fn excuse(&mut self, now: Micros, node: ReplicaId, duration: Micros) {
         let is_self = node == self.id;
         let postpone = |since: &mut Micros| *since = since.plus(duration).min(now);

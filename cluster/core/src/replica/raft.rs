@@ -30,13 +30,11 @@ impl Replica {
     }
 
     /// Returns the term of an entry or of the snapshot. It is 0 in Paxos, or if it is unknown.
-    #[doc(hidden)]
     pub fn term_at(&self, index: LogIndex) -> u64 {
         self.log.term_at(index)
     }
 
     /// Returns the commit index.
-    #[doc(hidden)]
     pub fn commit(&self) -> LogIndex {
         self.log.commit()
     }

@@ -124,9 +124,11 @@ fn plan<S: Service>(
         }
     }
     for keyspace in keyspaces.iter().filter(|_| budget.is_some() || policy.is_some()) {
-        let mut options = KeyspaceOptions::default();
-        options.memory_bytes_max = budget;
-        options.eviction = policy.filter(|_| keyspace.is_cache()).map(|it| it.name().to_owned());
+        let options = KeyspaceOptions {
+            memory_bytes_max: budget,
+            eviction: policy.filter(|_| keyspace.is_cache()).map(|it| it.name().to_owned()),
+            ..KeyspaceOptions::default()
+        };
         change.alterations.push((keyspace.name.clone(), options));
     }
     Ok(change)

@@ -30,7 +30,6 @@ pub(crate) const ADMIN: &str = "admin";
 
 /// The authentication settings.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct AuthOptions {
     /// Whether clients must authenticate.
     pub enabled: bool,

@@ -34,7 +34,6 @@ const UNLIMITED: [&str; 6] = ["select", "multi", "consistency", "readwrite", "un
 
 /// The settings of the firewall. A limit of 0 means no limit.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct FirewallOptions {
     /// The addresses that may connect to the RESP listener.
     pub resp: AddressFilter,

@@ -31,7 +31,6 @@ pub struct TlsOptions(Rc<RefCell<ListenerTls>>);
 
 /// The acceptor of each client listener. A listener without one uses plain text.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct ListenerTls {
     /// The RESP listener.
     pub resp: Option<Acceptor>,

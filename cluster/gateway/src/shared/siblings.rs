@@ -12,7 +12,6 @@ use crate::service::Service;
 use crate::shared::Shared;
 
 /// The other members of a gateway's server.
-#[doc(hidden)]
 pub trait Siblings {
     /// Returns the number of the gateway's own member.
     fn own_number(&self) -> u8;

@@ -21,7 +21,6 @@ pub fn initial_shared() -> Keyspace {
 }
 
 /// Returns whether a keyspace is the `shared` of a new cluster, with or without a memory limit.
-#[doc(hidden)]
 pub fn is_initial_shared(keyspace: &Keyspace) -> bool {
     *keyspace == initial_shared()
         || *keyspace == Keyspace { memory_bytes_max: MEMORY_AUTO, ..initial_shared() }

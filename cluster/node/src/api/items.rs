@@ -4,7 +4,6 @@ use bytes::Bytes;
 
 /// An operation on one key of a keyspace that is not multi-master.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum ItemCommand {
     /// Reads the value, the version and the expiry time at one point in time.
     Get {
@@ -33,7 +32,6 @@ pub enum ItemCommand {
 
 /// What a write requires of its key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum ItemCondition {
     /// Nothing.
     Always,

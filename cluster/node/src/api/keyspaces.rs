@@ -5,7 +5,6 @@ pub use evenkeel_core::placement::catalog::{
     Acks, CatalogError, KeyspaceOptions, Mode, Partitioner, SHARED_NAME, VERSION_SUPPORTED,
     WhenFull, check_name, printable,
 };
-#[doc(hidden)]
 pub use evenkeel_core::placement::catalog::{built_in::AlteredSettings, redis_port};
 
 use crate::api::{Conflicts, Consistency, KeyspaceStatus};
@@ -20,14 +19,12 @@ pub mod keyspace_limits {
         DEFAULT_TTL_MS_MAX, MEMORY_BYTES_MIN, NUMBER_MIN, RANGE_COUNT_MAX, SHARD_COUNT_MAX,
         SPLIT_KEY_SIZE_MAX, SPLIT_SIZE_MIN, VERSION_KEYSPACES,
     };
-    #[doc(hidden)]
     pub use evenkeel_core::placement::catalog::{MEMORY_AUTO, TTL_JITTER_PERCENT_MAX};
     pub use evenkeel_core::placement::{VOTER_COUNT_MAX, VOTER_COUNT_WANTED};
 
     /// Maximum size of a value in a multi-master keyspace, in bytes.
     pub const MULTI_MASTER_VALUE_SIZE_MAX: usize = 120 * 1024;
     /// The size to which a write may grow a collection in a multi-master keyspace, in bytes with its metadata.
-    #[doc(hidden)]
     pub const MULTI_MASTER_COLLECTION_SIZE_MAX: usize = 2 * 1024 * 1024;
     /// The same for a restore, and for the concurrent writes of all replicas together.
     pub(crate) const MULTI_MASTER_RESTORED_SIZE_MAX: usize = 10 * 1024 * 1024;
@@ -35,7 +32,6 @@ pub mod keyspace_limits {
 
 /// A change to the keyspaces of a cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum KeyspaceChange {
     /// Creates a keyspace. The first one raises the cluster version, which needs every member to be
     /// connected and upgraded.
@@ -72,7 +68,6 @@ pub enum KeyspaceChange {
 
 /// A range of a keyspace with the range partitioner. It ends where the next one begins.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct RangeInfo {
     /// The number of its shard.
     pub shard: u16,
@@ -88,7 +83,6 @@ pub struct RangeInfo {
 
 /// A keyspace as one node sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct KeyspaceInfo {
     /// The number passed to `SELECT`.
     pub number: u8,
@@ -117,10 +111,8 @@ pub struct KeyspaceInfo {
     /// In a Paxos or Raft keyspace, how long before their eviction the latest evicted keys were written, in milliseconds.
     pub eviction_age_ms: Option<u64>,
     /// The memory of all keyspaces together, if this node limits it.
-    #[doc(hidden)]
     pub pool_bytes: Option<u64>,
     /// For a built-in keyspace, the settings on which the configuration has no effect.
-    #[doc(hidden)]
     pub altered: AlteredSettings,
     /// When a write is acknowledged, if the mode has that setting.
     pub acks: Option<Acks>,
@@ -140,7 +132,6 @@ pub struct KeyspaceInfo {
 
 /// The nodes of one shard, by name.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-#[non_exhaustive]
 pub struct KeyspaceShard {
     /// The leader or the primary, if this node knows one that is reachable.
     pub leader: Option<String>,
@@ -153,7 +144,6 @@ pub struct KeyspaceShard {
 
 impl KeyspaceInfo {
     /// Returns whether this is one of databases 1 to 15 of `listen.redis`, without keys on this node.
-    #[doc(hidden)]
     pub fn is_unused_database(&self) -> bool {
         self.status.keys == 0 && redis_port::is_database(&self.name, self.number)
     }
@@ -164,13 +154,11 @@ impl KeyspaceInfo {
     }
 
     /// Returns the budget as a setting, which is `MEMORY_AUTO` without one.
-    #[doc(hidden)]
     pub fn own_budget(&self) -> u64 {
         if self.has_budget { self.status.bytes_max } else { keyspace_limits::MEMORY_AUTO }
     }
 
     /// Adds up the memory budgets, to at most the pool. That of a database counts once it has keys.
-    #[doc(hidden)]
     pub fn total_budget(keyspaces: &[KeyspaceInfo]) -> u64 {
         let used = keyspaces.iter().filter(|keyspace| !keyspace.is_unused_database());
         let total = used.map(|keyspace| keyspace.status.bytes_max).fold(0, u64::saturating_add);

@@ -2,7 +2,6 @@
 
 /// Whether any node can reach a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Liveness {
     /// It answers probes, directly or through other members.
     Alive,

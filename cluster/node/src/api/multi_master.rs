@@ -5,7 +5,6 @@ pub use evenkeel_core::placement::catalog::{Conflicts, Consistency};
 
 /// A command that reads or writes the siblings of a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum VersionedCommand {
     /// `VGET`: replies with a causal context and the siblings, latest first.
     Get {
@@ -48,7 +47,6 @@ pub enum VersionedExpiry {
 
 /// What a repair of one shard has exchanged between the replica that ran it and the others.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-#[non_exhaustive]
 pub struct RepairReport {
     /// Number of keys that were sent to a replica that lacked a version.
     pub keys_sent: u64,
@@ -60,7 +58,6 @@ pub struct RepairReport {
 
 /// The counters of all multi-master keyspaces of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-#[non_exhaustive]
 pub struct MultiMasterStatus {
     /// Number of times that a read has updated a replica.
     pub read_repairs: u64,

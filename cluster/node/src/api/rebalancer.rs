@@ -4,7 +4,6 @@ pub use evenkeel_core::placement::catalog::Rebalancing;
 
 /// What the rebalancer is doing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-#[non_exhaustive]
 pub enum RebalancerState {
     /// It has never been turned on.
     #[default]
@@ -23,7 +22,6 @@ pub enum RebalancerState {
 
 /// The rebalancer's settings and latest report.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-#[non_exhaustive]
 pub struct RebalancerStatus {
     /// The state.
     pub state: RebalancerState,
@@ -41,7 +39,6 @@ pub struct RebalancerStatus {
 
 /// A change of the rebalancer's settings. `None` keeps the current value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-#[non_exhaustive]
 pub struct RebalancerChange {
     /// `false` also turns on a rebalancer that is off.
     pub is_paused: Option<bool>,

@@ -2,7 +2,6 @@
 
 /// The counters start at zero when the process starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-#[non_exhaustive]
 pub struct TransactionStatus {
     /// Transactions with writes that this node has coordinated and committed.
     pub commits: u64,

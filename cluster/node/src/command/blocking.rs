@@ -92,7 +92,6 @@ impl View for NoKeys {
 
 impl BlockingPop {
     /// Returns `None` for a command that does not block, or that fails whatever its keys hold.
-    #[doc(hidden)]
     pub fn new(command: &Invocation<'_>) -> Option<BlockingPop> {
         let Invocation { row, arguments, .. } = *command;
         let spec = command.row.spec();

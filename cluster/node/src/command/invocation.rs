@@ -31,7 +31,6 @@ use crate::types::collection::Kind;
 use crate::types::string::string_size_max;
 
 /// A command whose arguments have passed the checks of its row.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy)]
 pub struct Invocation<'a> {
     pub row: &'static DataCommand,
@@ -43,7 +42,6 @@ pub struct Invocation<'a> {
 }
 
 /// An `Invocation` that outlives its receive buffer.
-#[doc(hidden)]
 #[derive(Debug, Clone)]
 pub struct OwnedInvocation {
     row: &'static DataCommand,

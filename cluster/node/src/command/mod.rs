@@ -18,7 +18,6 @@ pub use self::handlers::restore;
 pub(crate) use self::handlers::{leases, number, payload, string_pages, transfer};
 pub use self::invocation::{Invocation, OwnedInvocation};
 pub use self::transaction::Statement;
-#[doc(hidden)]
 pub use crate::encoding::refusal::UnreadString;
 pub use crate::evaluation::{Chunking, REPLY_SIZE_MAX, STRING_SIZE_MAX, Seen, View};
 

@@ -69,7 +69,6 @@ pub struct DataCommand {
 }
 
 /// Returns all rows.
-#[doc(hidden)]
 pub fn rows() -> impl Iterator<Item = &'static DataCommand> {
     FAMILIES.iter().copied().flatten()
 }

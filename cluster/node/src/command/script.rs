@@ -22,11 +22,9 @@ mod sort;
 
 /// The version of Redis whose command set and reply shapes this server follows.
 /// redis-py refuses client-side caching below 7.4.
-#[doc(hidden)]
 pub const REDIS_VERSION: &str = "7.4.0";
 
 /// One call of a script.
-#[doc(hidden)]
 #[derive(Debug, Clone)]
 pub struct Script {
     pub(super) source: Source,
@@ -54,7 +52,6 @@ pub struct Script {
 
 /// What a script returns to its client's node.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct ScriptReply {
     /// The reply for the client.
     pub reply: Reply,
@@ -63,10 +60,8 @@ pub struct ScriptReply {
     /// The messages to publish, now that the writes are committed.
     pub publications: Vec<Publication>,
     /// If there are any, the time of the script. Releases before 0.3.0 send neither this nor `reads`.
-    #[doc(hidden)]
     pub time_us: u64,
     /// The keys of its read commands.
-    #[doc(hidden)]
     pub reads: BTreeSet<Bytes>,
     /// The name of each data command that it has called and the number of calls, separated by spaces.
     calls: String,
@@ -89,13 +84,11 @@ pub async fn wait_for_turn() {
 }
 
 /// Returns how often a script on this thread was stopped at a limit of the interpreter.
-#[doc(hidden)]
 pub fn stop_count() -> u64 {
     host::STOP_COUNT.get()
 }
 
 /// Returns the reply to `TIME`.
-#[doc(hidden)]
 pub fn time_reply(unix_us: u64) -> Reply {
     Reply::Array(
         [unix_us / 1_000_000, unix_us % 1_000_000].map(|part| Reply::bulk(part.to_string())).into(),
@@ -167,7 +160,6 @@ impl ScriptReply {
         result
     }
 
-    #[doc(hidden)]
     pub fn calls(&self) -> impl Iterator<Item = (&str, u64)> {
         let mut words = self.calls.split_ascii_whitespace();
         std::iter::from_fn(move || Some((words.next()?, words.next()?.parse().ok()?)))

@@ -32,7 +32,6 @@ pub(crate) struct Transaction {
     pub(crate) watches: Vec<(Bytes, u64)>,
 }
 
-#[doc(hidden)]
 #[derive(Debug, Clone)]
 pub enum Statement {
     Command(OwnedInvocation),

@@ -22,7 +22,6 @@ mod peer_security;
 pub const SHARD_COUNT_DEFAULT: u32 = 64;
 
 /// An empty file in a data directory that `evenkeel-db` has created. With it, the default is one shard.
-#[doc(hidden)]
 pub const ONE_SHARD_FILE: &str = "ONE_SHARD";
 
 /// Maximum number of shards. Each shard owns at least one hash slot.
@@ -90,7 +89,6 @@ pub struct NodeConfig {
 
 /// The optional parts of a node, for `Node::start_with_options`.
 #[derive(Default)]
-#[non_exhaustive]
 pub struct StartOptions {
     /// The disk tier of the `cache` keyspace.
     pub cache_disk: Option<CacheDisk>,
@@ -118,32 +116,24 @@ pub struct StartOptions {
     /// The memory of all keyspaces together, in bytes. With it, a budget of 0 in `NodeConfig` means none.
     pub memory_pool_bytes: Option<u64>,
     /// With it, the keyspaces get less than `memory_pool_bytes` while the process would exceed its limit.
-    #[doc(hidden)]
     pub process_memory: Option<Box<dyn ProcessMemory>>,
     /// Replaces `NodeConfig::cache_eviction`, which cannot name a policy that spares keys.
-    #[doc(hidden)]
     pub cache_policy: Option<EvictionPolicy>,
     /// Likewise, replaces `NodeConfig::default_eviction`.
-    #[doc(hidden)]
     pub default_policy: Option<EvictionPolicy>,
     /// What `default` does when it is full.
     pub default_when_full: WhenFull,
     /// Without it, the in-memory keyspaces start empty.
-    #[doc(hidden)]
     pub warm_restart: Option<WarmRestartOptions>,
     /// The node opens no socket. It does not start if its cluster has other members, or if its log is corrupt.
-    #[doc(hidden)]
     pub is_alone: bool,
     /// The configured number of members of this node's server. 0 means 1.
-    #[doc(hidden)]
     pub member_count: u8,
     /// Without it, the node reaches the other members of its server as it reaches any peer.
-    #[doc(hidden)]
     pub siblings: Option<Siblings>,
 }
 
 /// How a node works with the other members in its process.
-#[doc(hidden)]
 pub struct Siblings {
     /// Has their connections to this node. These need no TLS and pass the firewall.
     pub listener: TcpListener,
@@ -155,11 +145,9 @@ pub struct Siblings {
 
 /// Connects to a sibling. Returns `None` if the name is that of another server. An empty name stands for any node at
 /// the address.
-#[doc(hidden)]
 pub type SiblingConnector = Rc<dyn Fn(&str, Option<SocketAddr>) -> Option<io::Result<TcpStream>>>;
 
 /// What the stores of a node have and need, in bytes.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, Default)]
 pub struct PoolUsage {
     pub stored_bytes: u64,
@@ -170,7 +158,6 @@ pub struct PoolUsage {
 }
 
 /// A node's part of a pool that it shares with its siblings.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy)]
 pub struct PoolShare {
     /// The most that its stores may have now.
@@ -180,7 +167,6 @@ pub struct PoolShare {
 }
 
 /// The memory of the process in which a node runs.
-#[doc(hidden)]
 pub trait ProcessMemory {
     /// Returns the most bytes that the process should have. It is below the real limit by what can arrive between
     /// two measurements.
@@ -213,7 +199,6 @@ pub trait ProcessMemory {
 }
 
 /// How a node keeps its in-memory keyspaces through a planned restart.
-#[doc(hidden)]
 pub struct WarmRestartOptions {
     pub file: Box<dyn SaveFile>,
     /// If false, the node saves and loads only `cache`, and that only if it has a disk tier.
@@ -223,7 +208,6 @@ pub struct WarmRestartOptions {
 }
 
 /// The place of a node's save file. Calls may block, because the node serves no request meanwhile.
-#[doc(hidden)]
 pub trait SaveFile {
     /// Returns the file's content and its `Stamp::file_id`, or `None` if there is no file.
     fn open(&self) -> io::Result<Option<(Box<dyn Read>, u64)>>;
@@ -237,7 +221,6 @@ pub trait SaveFile {
 
 /// Which pipelined reads and writes of a connection wait for each other.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum PipelineOrdering {
     /// A read waits for all earlier writes, and a write for all earlier reads.
     #[default]

@@ -12,7 +12,6 @@ use evenkeel_runtime::tls::NodeTls;
 /// Nodes can communicate if they are at the same or at adjacent steps, so a running cluster moves
 /// from `Off` to `Require` one step at a time.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub enum PeerTls {
     /// Dials and accepts only plain text.
     #[default]

@@ -90,7 +90,6 @@ pub fn enable(point: BuggifyPoint) {
 
 /// Like `enable`, for about a third of the places in the code that ask for the point. Each place is
 /// drawn by itself, from the seed and its name.
-#[doc(hidden)]
 pub fn enable_some_places(point: BuggifyPoint, seed: u64) {
     enable(point);
     PARTLY_ENABLED.fetch_or(point as u64, Ordering::Relaxed);

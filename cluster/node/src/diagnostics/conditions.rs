@@ -10,7 +10,6 @@ const PERSISTENCE_US_MIN: u64 = 3_000_000;
 
 /// A state that needs an operator.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Condition {
     /// The kind of condition.
     pub kind: ConditionKind,
@@ -24,7 +23,6 @@ pub struct Condition {
 
 /// A condition of any member, which may run a release with other kinds.
 #[derive(Clone, PartialEq, Eq, prost::Message, evenkeel_derive::Tables)]
-#[non_exhaustive]
 pub struct ReportedCondition {
     /// The name of the kind.
     #[prost(string, tag = "1")]
@@ -42,7 +40,6 @@ pub struct ReportedCondition {
 
 /// The kinds of condition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum ConditionKind {
     /// This node cannot reach a majority of the placement voters.
     NoQuorum,

@@ -37,7 +37,6 @@ pub(crate) fn quantiles(histogram: &Histogram) -> [u64; 3] {
 }
 
 /// What has become of the leases on keys since the process started.
-#[doc(hidden)]
 #[derive(Debug, Clone, Default)]
 pub struct LeaseCounters {
     pub granted: Cell<u64>,

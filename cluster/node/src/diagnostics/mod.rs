@@ -7,5 +7,4 @@ pub(crate) mod latency;
 pub mod observe;
 pub(crate) mod recent;
 pub(crate) mod status;
-#[doc(hidden)]
 pub mod tables;

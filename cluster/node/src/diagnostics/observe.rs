@@ -193,7 +193,6 @@ thread_local! {
 
 /// Makes this thread's nodes send snapshots as they do to and from releases that have no live copies.
 /// Has no effect without the feature `planted-bugs`.
-#[doc(hidden)]
 pub fn disable_live_copies() {
     SENDS_LIVE_COPIES.set(false);
 }
@@ -204,7 +203,6 @@ pub(crate) fn sends_live_copies() -> bool {
 
 /// Makes this thread's nodes bootstrap at an older cluster version, as an earlier release would have.
 /// Has no effect without the feature `planted-bugs`.
-#[doc(hidden)]
 pub fn set_initial_version(version: u32) {
     INITIAL_VERSION.set(version);
 }

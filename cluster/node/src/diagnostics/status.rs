@@ -110,7 +110,6 @@ pub struct NodeStatus {
 
 /// The counters and histograms of a node that `NodeStatus` does not have.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-#[non_exhaustive]
 pub struct NodeMetrics {
     /// Times that a replica on this node became a candidate.
     pub elections_started: u64,
@@ -125,7 +124,6 @@ pub struct NodeMetrics {
 }
 
 /// What became of the save file that a node has found at its start.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct WarmStart {
     /// The save was complete, and the whole file was read.
@@ -145,7 +143,6 @@ pub type SummarySource = Box<dyn Fn() -> Option<String>>;
 
 /// The latest text from the `SummarySource` of another member.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct PeerSummary {
     /// The member's name.
     pub name: String,

@@ -16,7 +16,6 @@ pub(crate) type Interval = Range<Boundary>;
 
 /// **Invariant.** No boundary ever rises. A key that is held but not writable is writable nowhere.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct Bounds {
     pub held: Interval,
     pub writable: Interval,

@@ -11,5 +11,4 @@ mod reader;
 pub(crate) mod refusal;
 pub(crate) mod reply;
 pub(crate) mod slot_set;
-#[doc(hidden)]
 pub mod transaction;

@@ -39,7 +39,6 @@ pub(crate) struct ListingRequest {
 
 /// The error of a `GET` whose string exceeds a reply. The client's node then reads it in pages, unless the `GET` is part
 /// of a transaction.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct UnreadString {
     pub size: usize,

@@ -3,7 +3,6 @@
 use evenkeel_core::placement::slots::SLOT_COUNT;
 
 /// A set of hash slots. On the wire it has one bit for each, or no bytes if it is empty.
-#[doc(hidden)]
 #[derive(Debug, Clone, Default, PartialEq, Eq, evenkeel_derive::Tables)]
 pub struct SlotSet(Vec<u8>);
 

@@ -10,61 +10,51 @@ pub trait View {
     fn get(&self, key: &[u8]) -> Seen<'_>;
 
     /// Like `get`, with the type of the value.
-    #[doc(hidden)]
     fn get_typed(&self, key: &[u8]) -> (Seen<'_>, ValueType) {
         (self.get(key), ValueType::STRING)
     }
 
     /// Like `get_typed`, for a key whose hash slot is known.
-    #[doc(hidden)]
     fn get_in_slot(&self, _slot: u16, key: &[u8]) -> (Seen<'_>, ValueType) {
         self.get_typed(key)
     }
 
     /// Returns a chunk of a keyspace with `Chunking::tables`. After `None`, `get` is tried with its hidden key.
-    #[doc(hidden)]
     fn table_chunk(&self, _id: u64, _number: u64) -> Option<&[u8]> {
         None
     }
 
     /// Returns how values may be stored.
-    #[doc(hidden)]
     fn chunking(&self) -> Chunking {
         Chunking::default()
     }
 
     /// Returns whether the writes will be conditional on the versions of the keys that were read. Otherwise the read
     /// set has only the absent keys.
-    #[doc(hidden)]
     fn needs_versions(&self) -> bool {
         true
     }
 
     /// Returns how often values were fetched for this request, and their size in bytes.
-    #[doc(hidden)]
     fn fetch_totals(&self) -> (u32, usize) {
         (0, 0)
     }
 
     /// Returns the seed of a command's random choices. A view that lacks values must repeat its seeds in
     /// the next evaluation, which would otherwise need other chunks.
-    #[doc(hidden)]
     fn random_seed(&self) -> u64 {
         evenkeel_runtime::random_u64()
     }
 
     /// Tells that the result depends on a part of a value that has expired at this time.
-    #[doc(hidden)]
     fn observe_expiry(&self, _at_ms: u64) {}
 
     /// Returns the time by which a key's fields expire, if it differs from that of the evaluation.
-    #[doc(hidden)]
     fn field_time_ms(&self, _key: &[u8]) -> Option<u64> {
         None
     }
 
     /// Returns a number that grows with a key's recent uses, if the eviction policy counts them.
-    #[doc(hidden)]
     fn frequency(&self, _key: &[u8]) -> Option<u8> {
         None
     }
@@ -81,7 +71,6 @@ pub trait View {
 }
 
 /// What the keyspace and the cluster version allow for values with chunks.
-#[doc(hidden)]
 #[derive(Debug, Default, Clone, Copy)]
 pub struct Chunking {
     pub(crate) collections: bool,

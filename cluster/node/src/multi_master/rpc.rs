@@ -112,7 +112,6 @@ impl MultiMaster {
                 self.placement.compare_maps(from, name, response.map_epoch);
                 return self.calls.waiting.complete(response.id, response);
             }
-            _ => return,
         };
         if self.calls.is_duplicate_write(from, &request, typed.as_ref()) {
             return;

@@ -222,8 +222,7 @@ impl Broker {
         if self.context.is_self(to) {
             return self.on_wait(to, &wait);
         }
-        let mut frame = Frame::default();
-        frame.wait = Some(wait);
+        let mut frame = Frame { wait: Some(wait), ..Frame::default() };
         self.send_to(to, &mut frame);
     }
 }

@@ -208,9 +208,7 @@ fn primaries(entry: &KeyspaceEntry) -> impl Iterator<Item = &Primary> {
 
 impl Broker {
     fn send_changes(&self, keyspace: u8, changes: &[Change], position: Option<Position>) {
-        let mut frame = Frame::default();
-        frame.position = position;
-        frame.keyspace = keyspace.into();
+        let mut frame = Frame { position, keyspace: keyspace.into(), ..Frame::default() };
 
         for chunk in changes.chunks(batch_limit(FRAME_CHANGE_COUNT_MAX, "change-frame")) {
             for (to, stream) in &mut *self.streams.borrow_mut() {

@@ -10,7 +10,6 @@ use super::Broker;
 use crate::context::now;
 
 /// A loss concerns the subscriptions that were made between these times, on the monotonic clock.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Loss {
     pub since_us: u64,

@@ -24,13 +24,11 @@ use tokio::sync::Notify;
 pub(crate) use self::blocked::Place;
 pub use self::blocked::Waiter;
 pub(crate) use self::changes::ChangeFeed;
-#[doc(hidden)]
 pub use self::losses::Loss;
 pub use self::order::Ticket;
 use self::quiet_slots::QuietSlots;
 use self::stream::{PING_INTERVAL_US, SILENCE_US_MAX, Stream};
 use self::table::{NAME_OVERHEAD, Table};
-#[doc(hidden)]
 pub use self::traffic::PeerHotKeys;
 pub(crate) use self::wait_queues::LengthRead;
 use crate::command::script::Subscriptions;
@@ -38,7 +36,6 @@ use crate::config::ClusterMode;
 use crate::context::{Feature, NodeContext, now};
 use crate::diagnostics::buggify::batch_limit;
 use crate::diagnostics::counters::count;
-#[doc(hidden)]
 pub use crate::encoding::slot_set::SlotSet;
 use crate::placement::Placement;
 use crate::protocol_events::ProtocolEvent;
@@ -85,32 +82,25 @@ pub trait Listener {
     fn on_changes(&self, keyspace: u8, changes: &[Change], notifies: bool);
 
     /// Handles the loss of another node's publications.
-    #[doc(hidden)]
     fn on_lost_messages(&self, _loss: Loss) {}
 
     /// Handles the loss of notifications in these keyspaces.
-    #[doc(hidden)]
     fn on_lost_events(&self, _loss: Loss, _keyspaces: &[u8]) {}
 
     /// Adds the hash slots of the tracked keys.
-    #[doc(hidden)]
     fn add_tracked_slots(&self, _slots: &mut SlotSet) {}
 
     /// Invalidates the keys for which `Broker::open_slot` has returned `false`. Until `is_done`, their changes may
     /// still be missed.
-    #[doc(hidden)]
     fn on_slots_opening(&self, _is_done: bool) {}
 
     /// Learns whether any node has a client of `MONITOR`.
-    #[doc(hidden)]
     fn on_monitoring(&self, _is_monitored: bool) {}
 
     /// Handles a command of any node's client.
-    #[doc(hidden)]
     fn on_command(&self, _command: &MonitoredCommand) {}
 
     /// Returns the keys that this node's clients use most.
-    #[doc(hidden)]
     fn own_hot_keys(&self, _keyspace: Option<u8>) -> Vec<HotKey> {
         Vec::new()
     }
@@ -246,7 +236,6 @@ impl Broker {
 
     /// Like `wait_for_peers`, for subscriptions that were made at `since_us`. If a peer learns of them only after
     /// it has published, that counts as a loss.
-    #[doc(hidden)]
     pub async fn confirm_subscriptions(&self, since_us: u64) {
         let version = self.table_version.get();
         self.wait_for_peers().await;
@@ -254,7 +243,6 @@ impl Broker {
     }
 
     /// Returns whether any node may have a subscriber for a message.
-    #[doc(hidden)]
     pub fn is_wanted(&self, publication: &Publication) -> bool {
         self.table.borrow().count_receivers(publication) != 0
             || self.has_live_peer(|_, it| {
@@ -265,8 +253,7 @@ impl Broker {
     /// Sends a message to its subscribers, and returns their number.
     pub fn publish(&self, publication: &Publication) -> u64 {
         count(&self.published_count);
-        let mut frame = Frame::default();
-        frame.publication = Some(publication.clone());
+        let mut frame = Frame { publication: Some(publication.clone()), ..Frame::default() };
         let mut total = self.table.borrow().count_receivers(publication);
         for (to, stream) in &mut *self.streams.borrow_mut() {
             let receivers = stream.table().count_receivers(publication);
@@ -578,9 +565,7 @@ fn check_patterns<'a>(all: impl Iterator<Item = &'a [u8]>) -> Result<(), String>
 }
 
 fn ping() -> Frame {
-    let mut frame = Frame::default();
-    frame.ping_us = Some(now().0);
-    frame
+    Frame { ping_us: Some(now().0), ..Frame::default() }
 }
 
 impl Subscriptions for Broker {

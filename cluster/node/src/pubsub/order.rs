@@ -62,7 +62,6 @@ struct Sent {
 }
 
 /// A transaction that may publish.
-#[doc(hidden)]
 pub struct Ticket {
     broker: Rc<Broker>,
     id: u64,
@@ -70,7 +69,6 @@ pub struct Ticket {
 
 impl Broker {
     /// Returns `None` if the order of the replies is that of the commits, or cannot be kept.
-    #[doc(hidden)]
     pub fn take_ticket(self: &Rc<Self>, keyspace: u8, statements: &[Statement]) -> Option<Ticket> {
         if statements.is_empty()
             || !self.context.supports(Feature::OrderedMessages)
@@ -133,8 +131,7 @@ impl Broker {
             .values_mut()
             .filter(|it| it.awaited.is_some() && !it.is_sent)
         {
-            let mut frame = Frame::default();
-            frame.order_query = Some(entry.query.clone());
+            let mut frame = Frame { order_query: Some(entry.query.clone()), ..Frame::default() };
             entry.stop_awaiting(|node| {
                 !(self.context.is_self(node)
                     || self.reaches(node) && self.send_to(node, &mut frame))
@@ -173,8 +170,7 @@ impl Broker {
         if is_own {
             return self.on_order_reply(query.from, query.id);
         }
-        let mut frame = Frame::default();
-        frame.order_reply = Some(query.id);
+        let mut frame = Frame { order_reply: Some(query.id), ..Frame::default() };
         self.send_to(query.from, &mut frame);
     }
 }

@@ -48,7 +48,6 @@ struct State {
     is_opening: bool,
 }
 
-#[doc(hidden)]
 impl Broker {
     /// Says that one more or one less of the subscribers to changes needs only the slots of its tracked keys. Call it
     /// after `subscribe_to_changes` adds that subscriber, and before that removes it.

@@ -231,8 +231,7 @@ impl Stream {
         ];
 
         let ack = frame.ping_us.map(|ping_us| {
-            let mut ack = Ack::default();
-            ack.sequence = frame.sequence;
+            let mut ack = Ack { sequence: frame.sequence, ..Ack::default() };
             (ack.run_id, ack.ping_us, ack.table_version) =
                 (self.run_id, ping_us, self.table_version);
             ack

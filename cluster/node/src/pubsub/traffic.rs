@@ -27,7 +27,6 @@ pub(super) struct Traffic {
 }
 
 /// The hot keys of the other nodes.
-#[doc(hidden)]
 pub struct PeerHotKeys {
     /// A key is listed once for each node.
     pub keys: Vec<HotKey>,
@@ -41,7 +40,6 @@ struct RunningQuery<'a> {
     id: u64,
 }
 
-#[doc(hidden)]
 impl Broker {
     /// Adds or removes one client of `MONITOR`.
     pub fn subscribe_to_commands(&self, is_added: bool) {
@@ -74,9 +72,13 @@ impl Broker {
             Vec::from_iter(streams.keys().copied().filter(|node| !replies.contains_key(node)))
         };
         for _ in 0..ATTEMPT_COUNT {
-            let mut frame = Frame::default();
-            frame.hot_key_query =
-                Some(HotKeyQuery { id: query.id, keyspace: keyspace.map(u32::from) });
+            let mut frame = Frame {
+                hot_key_query: Some(HotKeyQuery {
+                    id: query.id,
+                    keyspace: keyspace.map(u32::from),
+                }),
+                ..Frame::default()
+            };
             for node in missing().into_iter().filter(|node| self.reaches(*node)) {
                 self.send_to(node, &mut frame);
             }
@@ -101,8 +103,10 @@ impl Broker {
         let keys = RefCell::new(Vec::new());
         let keyspace = query.keyspace.map(|number| number as u8);
         self.tell(|listener| keys.borrow_mut().extend(listener.own_hot_keys(keyspace)));
-        let mut frame = Frame::default();
-        frame.hot_key_reply = Some(HotKeyReply { id: query.id, keys: keys.into_inner() });
+        let mut frame = Frame {
+            hot_key_reply: Some(HotKeyReply { id: query.id, keys: keys.into_inner() }),
+            ..Frame::default()
+        };
         self.send_to(from, &mut frame);
     }
 

@@ -16,11 +16,13 @@ pub(super) fn describe(
     step: &Step,
 ) -> Progress {
     let (state, message) = explain(map, observed, timers, step);
-    let mut progress = Progress::default();
-    progress.map_epoch = map.epoch();
-    progress.state = state.name().to_owned();
-    progress.message = message;
-    progress.moving = step.moving as u64;
+    let mut progress = Progress {
+        map_epoch: map.epoch(),
+        state: state.name().to_owned(),
+        message,
+        moving: step.moving as u64,
+        ..Progress::default()
+    };
     // Shards that only wait for an election or for a new member's first report are not blocked.
     let blocked = match state {
         Blocked => step.unreadable + step.unplaced,

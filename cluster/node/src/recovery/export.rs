@@ -65,7 +65,6 @@ pub struct Export {
 
 /// What replay found out about the log as a whole.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct LogReport {
     /// The owner of the data directory.
     pub identity: Identity,
@@ -81,7 +80,6 @@ pub struct LogReport {
 
 /// What was exported of one shard, and what may be missing.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ShardReport {
     /// The last log index that was applied, or 0 if the node has nothing of the shard.
     pub log_index: u64,
@@ -168,7 +166,6 @@ impl Export {
     }
 
     /// Returns the altered settings of the built-in keyspaces, by number.
-    #[doc(hidden)]
     pub fn built_in(&self) -> [AlteredSettings; 2] {
         self.map.as_ref().map(|map| map.catalog().built_in().clone()).unwrap_or_default()
     }

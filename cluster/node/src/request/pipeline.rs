@@ -506,12 +506,10 @@ impl PipelineOrder {
 
     /// Records that the client has closed the connection. Its commands then get no more than the
     /// request timeout, so that they do not take effect long after the client has sent them again.
-    #[doc(hidden)]
     pub fn record_disconnect(&self) {
         self.connection.borrow_mut().is_disconnected = true;
     }
 
-    #[doc(hidden)]
     pub fn is_connected(&self) -> bool {
         !self.connection.borrow().is_disconnected
     }

@@ -40,7 +40,6 @@ const NULL: &[u8] = b"_\r\n";
 pub(crate) struct OpenSlice(Option<Rc<RefCell<Slice>>>);
 
 /// Receives the reply to a command.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct Ticket(Place);
 

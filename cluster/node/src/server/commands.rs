@@ -31,7 +31,6 @@ const AWAITED_VALUE_SIZE: usize = 16 * 1024;
 
 impl Node {
     /// Starts a data command. `order` is the connection's pipeline order.
-    #[doc(hidden)]
     pub fn invoke(
         self: &Rc<Node>,
         keyspace: u8,
@@ -42,7 +41,6 @@ impl Node {
     }
 
     /// Like `invoke`, but leaves a command in its slice without a future.
-    #[doc(hidden)]
     pub fn start_data_command(
         self: &Rc<Node>,
         keyspace: u8,
@@ -121,7 +119,6 @@ impl Node {
     }
 
     /// Like `invoke`. Arguments that are no valid data command get an error reply.
-    #[doc(hidden)]
     pub fn parse_and_invoke(
         self: &Rc<Node>,
         keyspace: u8,
@@ -191,7 +188,6 @@ impl Node {
     ///
     /// A script may access any key. Unless `orders_scripts`, its connection must have no other command
     /// in flight.
-    #[doc(hidden)]
     pub fn start_transaction(
         self: &Rc<Node>,
         keyspace: u8,
@@ -250,7 +246,6 @@ impl Node {
     }
 
     /// Returns whether `FLUSHDB`, `DBSIZE` and `KEYS` can be statements of a transaction.
-    #[doc(hidden)]
     pub fn has_all_keys_in_transactions(&self, keyspace: u8) -> bool {
         let map = self.placement.map();
         let has_one_shard = match self.placement.route(keyspace) {
@@ -266,7 +261,6 @@ impl Node {
     }
 
     /// Returns whether the node keeps the scripts of a pipeline in order with its data commands.
-    #[doc(hidden)]
     pub fn orders_scripts(&self, keyspace: u8) -> bool {
         self.is_forwarded(keyspace)
     }
@@ -299,7 +293,6 @@ impl Node {
     }
 
     /// In redirect mode, returns `MOVED` if another node is known to lead the key's shard.
-    #[doc(hidden)]
     pub fn redirect(&self, keyspace: u8, key: &[u8]) -> Option<Reply> {
         let slot =
             (self.context.config().mode == ClusterMode::Redirect).then(|| slots::slot(key))?;
@@ -352,7 +345,6 @@ impl Node {
     }
 
     /// Estimates an upper bound on the size of a command's reply, in bytes; see `ReplySizes`.
-    #[doc(hidden)]
     pub fn reply_size_of(&self, keyspace: u8, command: &Invocation<'_>) -> usize {
         let Some(route) = self.placement.route(keyspace) else { return 0 };
         match route {
@@ -410,7 +402,6 @@ impl Node {
     }
 
     /// Runs a command that has a fast path, and appends its reply. Returns `false` if nothing was done.
-    #[doc(hidden)]
     #[inline]
     pub fn reply_at_once(
         &self,

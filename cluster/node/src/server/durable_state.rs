@@ -38,7 +38,6 @@ pub struct GroupState {
 
 impl Node {
     /// Returns the state of the shards. Takes time linear in the number of keys.
-    #[doc(hidden)]
     pub fn durable_state(&self) -> NodeState {
         let is_whole = |number: &u32| self.groups.get(*number).is_whole();
         let state = |number: u32| {
@@ -54,7 +53,6 @@ impl Node {
     }
 
     /// Returns whether the entries that were appended until this time on the node's clock are durable.
-    #[doc(hidden)]
     pub fn has_flushed_until(&self, time: Micros) -> bool {
         self.groups.oldest_unflushed().is_none_or(|oldest| time < oldest)
     }
@@ -65,7 +63,6 @@ impl Node {
     ///
     /// # Errors
     /// See [`NodeError`].
-    #[doc(hidden)]
     pub async fn recover_state(
         config: NodeConfig,
         disk: Box<dyn Disk>,

@@ -63,7 +63,6 @@ impl Node {
 
     /// Returns this node's copy of a primary-replica shard, if it has one: each key with a digest of its
     /// value and its expiry time.
-    #[doc(hidden)]
     pub fn cached_items(&self, shard: ShardId) -> Option<BTreeMap<Vec<u8>, (u64, u64)>> {
         self.primary_replica.host.items(shard)
     }
@@ -74,7 +73,6 @@ impl Node {
     }
 
     /// Returns the number of shards in which this node has chunks to free.
-    #[doc(hidden)]
     pub fn sweep_backlog(&self) -> usize {
         self.context.groups().filter(|number| self.sweeper.has_work(*number)).count()
     }
@@ -164,13 +162,11 @@ impl Node {
     }
 
     /// Returns by how many bytes the stores exceed the memory pool, if one of them can still evict.
-    #[doc(hidden)]
     pub fn memory_pool_excess(&self) -> Option<u64> {
         self.memory_excess_over(u64::MAX)
     }
 
     /// Like `memory_pool_excess`, as if the pool had at most `bytes_max`.
-    #[doc(hidden)]
     pub fn memory_excess_over(&self, bytes_max: u64) -> Option<u64> {
         self.memory_pool.avoidable_excess(bytes_max)
     }

@@ -73,7 +73,6 @@ impl Node {
     }
 
     /// Returns the id of a keyspace that is not built in. Unlike its number, that is never reused.
-    #[doc(hidden)]
     pub fn keyspace_id(&self, number: u8) -> Option<u16> {
         Some(self.placement.map().catalog().numbered(number)?.id.0)
     }
@@ -125,7 +124,6 @@ impl Node {
     }
 
     /// Like `change_keyspace`, for the settings of several keyspaces, which change one after another.
-    #[doc(hidden)]
     pub async fn alter_keyspaces(
         &self,
         changes: &[(String, KeyspaceOptions)],
@@ -138,7 +136,6 @@ impl Node {
     ///
     /// # Errors
     /// The same as for `change_keyspace`.
-    #[doc(hidden)]
     pub async fn declare_shared(
         self: &Rc<Node>,
         mode: Mode,

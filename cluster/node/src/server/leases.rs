@@ -22,13 +22,11 @@ const PAUSE_US_MIN: u64 = 2_000;
 const PAUSE_US_MAX: u64 = 100_000;
 
 impl Node {
-    #[doc(hidden)]
     pub fn lease_counters(&self) -> LeaseCounters {
         self.context.lease_counters().clone()
     }
 
     /// Like `fast_get`, for a `GETLEASE` that hits.
-    #[doc(hidden)]
     #[inline]
     pub fn fast_hit(
         &self,
@@ -43,7 +41,6 @@ impl Node {
 
     /// Repeats a `GETLEASE` with `BLOCK` while it has to wait and `is_wanted` holds. Later commands of the connection
     /// run meanwhile, because one of them may be the fill.
-    #[doc(hidden)]
     pub async fn await_fill(
         &self,
         (keyspace, command): (u8, &Invocation<'_>),

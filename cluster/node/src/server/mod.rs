@@ -35,7 +35,6 @@ use crate::warm_restart::WarmRestart;
 
 pub use self::durable_state::{GroupState, NodeState};
 pub use self::redis_nodes::{AnnouncedAddress, FailoverError, RedisNode};
-#[doc(hidden)]
 pub use self::transfers::{MemoryClaim, NextStringPart, StringClient, StringPart};
 
 mod admin;
@@ -200,7 +199,6 @@ impl Node {
 
     /// Returns once commands in local keyspaces would find the keys that the node has loaded. That
     /// needs a quorum.
-    #[doc(hidden)]
     pub async fn wait_for_saved_keys(&self) {
         self.warm_restart.wait_for_confirmation().await;
     }

@@ -24,13 +24,11 @@ impl Node {
     }
 
     /// Checks that all members take part in `MONITOR`. An error is its reply.
-    #[doc(hidden)]
     pub fn check_monitor_version(&self) -> Result<(), Reply> {
         self.require_version("monitor", VERSION_MONITOR)
     }
 
     /// Sends the invalidations that a new placement map calls for. A client that starts tracking afterwards is spared them.
-    #[doc(hidden)]
     pub fn send_due_invalidations(&self) {
         self.feed.follow_map();
     }

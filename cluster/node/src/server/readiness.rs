@@ -54,7 +54,6 @@ impl Node {
 
     /// Counts the groups in which this node, as a candidate, would need a quorum of other voters than
     /// those in the map. A leader cannot tell that, because followers do not report their commit index.
-    #[doc(hidden)]
     pub fn voter_change_count(&self) -> usize {
         let changing = self.groups.iter().filter(|group| {
             let wanted = self.placement.wanted_voters(group.number());

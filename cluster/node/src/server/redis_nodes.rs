@@ -17,7 +17,6 @@ const FAILOVER_TIMEOUT: Duration = Duration::from_secs(5);
 const FAILOVER_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// A member that is ready on its Redis port.
-#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RedisNode {
     pub name: String,
@@ -29,7 +28,6 @@ pub struct RedisNode {
 }
 
 /// Where clients reach a listener.
-#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AnnouncedAddress {
     /// A host name or an IP address. Before it is announced, `None` stands for the host of the node's client address.
@@ -38,7 +36,6 @@ pub struct AnnouncedAddress {
     pub port: u16,
 }
 
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FailoverError {
     NoOtherNode,
@@ -55,7 +52,6 @@ impl From<&Endpoint> for AnnouncedAddress {
     }
 }
 
-#[doc(hidden)]
 impl Node {
     /// Lets the other members name this port to clients while this node is ready.
     pub fn announce_redis_port(&self, address: AnnouncedAddress) {

@@ -7,7 +7,6 @@ use crate::api::{KEYSPACE_NAMES, KeyspaceInfo};
 use crate::config::ClusterMode;
 use crate::server::Node;
 
-#[doc(hidden)]
 impl Node {
     /// Creates the missing databases of the clients whose database 0 is `first`.
     pub async fn create_databases(&self, first: &KeyspaceInfo) -> Result<(), RequestError> {

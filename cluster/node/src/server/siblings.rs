@@ -8,7 +8,6 @@ use evenkeel_wire::error::RequestError;
 
 use crate::server::Node;
 
-#[doc(hidden)]
 impl Node {
     /// On the first member of a server, takes the next steps towards `StartOptions::member_count`.
     ///

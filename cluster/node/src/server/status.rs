@@ -34,19 +34,16 @@ const SMALL_WRITE_SIZE_MAX: usize = 256;
 
 impl Node {
     /// Returns by how many bytes the process can grow before work must wait.
-    #[doc(hidden)]
     pub fn free_memory_bytes(&self) -> u64 {
         self.context.work_memory().free_bytes()
     }
 
     /// Measures the process, and returns whether it can grow by this much before work must wait.
-    #[doc(hidden)]
     pub fn has_memory_for(&self, bytes: u64) -> bool {
         self.context.work_memory().has_room(bytes, 0)
     }
 
     /// Returns whether the process is near `node.memory_max`, and eviction can do no more about that.
-    #[doc(hidden)]
     pub fn is_memory_exhausted(&self) -> bool {
         self.context.work_memory().is_exhausted()
     }
@@ -235,25 +232,21 @@ impl Node {
     }
 
     /// Returns the number of members that this node reaches only through another.
-    #[doc(hidden)]
     pub fn relayed_member_count(&self) -> usize {
         self.peers.relayed_count()
     }
 
     /// Returns `None` if the node has started without a save file.
-    #[doc(hidden)]
     pub fn warm_start(&self) -> Option<crate::api::WarmStart> {
         self.warm_restart.start()
     }
 
     /// Returns the size to which the limit and the device let the log grow, if that is known.
-    #[doc(hidden)]
     pub fn log_capacity_bytes(&self) -> Option<u64> {
         self.storage.engine().capacity()
     }
 
     /// Returns the live bytes of the caches on disk.
-    #[doc(hidden)]
     pub fn log_cached_bytes(&self) -> u64 {
         self.storage.cached_bytes()
     }

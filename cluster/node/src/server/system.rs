@@ -56,7 +56,6 @@ impl Node {
     }
 
     /// Like `system_item_version`, for several keys.
-    #[doc(hidden)]
     pub async fn system_item_versions(
         &self,
         keys: &[Bytes],

@@ -123,8 +123,7 @@ pub(crate) fn from_wire(message: ConsensusMessage) -> Option<Message> {
 
 /// Returns the terms of the message at `position` in a batch, if it has any.
 pub(crate) fn terms_to_wire(position: usize, terms: Terms) -> Option<raft::Terms> {
-    let mut wire = raft::Terms::default();
-    wire.message = position as u32;
+    let mut wire = raft::Terms { message: position as u32, ..raft::Terms::default() };
     (wire.last, wire.earlier, wire.last_index) = match terms {
         Terms::Entries { previous, term } => (term, previous, None),
         Terms::Candidate { last: (term, index), commit } => (term, commit, Some(index.0)),

@@ -33,8 +33,7 @@ async fn start_all(cluster: &ClusterConfig, disks: &[MemoryDisk]) -> Vec<Rc<Node
 
 /// Creates a Paxos keyspace with three shards and returns its number.
 async fn create(node: &Rc<Node>, name: &str, set: impl FnOnce(&mut KeyspaceOptions)) -> u8 {
-    let mut options = KeyspaceOptions::default();
-    options.shards = Some(3);
+    let mut options = KeyspaceOptions { shards: Some(3), ..KeyspaceOptions::default() };
     set(&mut options);
     let change = KeyspaceChange::Create { name: name.to_owned(), mode: Mode::Paxos, options };
     Rc::clone(node).change_keyspace(change).await.unwrap();

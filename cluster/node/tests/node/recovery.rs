@@ -276,8 +276,8 @@ fn salvage_leaves_each_key_in_one_range_whichever_step_of_a_split_is_lost() {
     let (number, earlier) = runtime::block_on(async {
         let node = Node::start(config(&cluster, 0), Box::new(disk.clone())).await.unwrap();
         let name = "events".to_owned();
-        let mut options = KeyspaceOptions::default();
-        options.partitioner = Some(Partitioner::Range);
+        let options =
+            KeyspaceOptions { partitioner: Some(Partitioner::Range), ..KeyspaceOptions::default() };
         let create = KeyspaceChange::Create { name: name.clone(), mode: Mode::Raft, options };
         Rc::clone(&node).change_keyspace(create).await.unwrap();
         let number = node.keyspace_number(&name).unwrap();

@@ -29,7 +29,6 @@ pub fn wall_ms() -> u64 {
 }
 
 /// Like `wall_ms`, in microseconds.
-#[doc(hidden)]
 #[expect(clippy::disallowed_methods, reason = "the only place that reads the wall clock")]
 pub fn wall_us() -> u64 {
     let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH);

@@ -68,7 +68,6 @@ impl TcpListener {
     ///
     /// # Errors
     /// Any error from the kernel. None is expected.
-    #[doc(hidden)]
     pub fn limit_unsent(&self, size: u32) -> io::Result<()> {
         match &self.source {
             Source::Socket(listener) => SockRef::from(listener).set_tcp_notsent_lowat(size),
@@ -349,7 +348,6 @@ pub struct TcpWriter {
 
 impl TcpWriter {
     /// Like `write_all` for `bytes[*written..]`, but cancel safe: it advances `written`.
-    #[doc(hidden)]
     pub fn poll_write_rest(
         &mut self,
         context: &mut Context<'_>,
@@ -372,7 +370,6 @@ impl TcpWriter {
     }
 
     /// Like `poll_write_rest`, but it works on any thread and fails with `WouldBlock` instead of waiting.
-    #[doc(hidden)]
     pub fn write_now(&mut self, bytes: &[u8], written: &mut usize) -> io::Result<()> {
         match &mut self.writer {
             Transport::Plain(writer) => {

@@ -21,7 +21,6 @@ thread_local! {
 
 /// From now on, a fatal error or a task's panic on this thread calls `handler` and stops only the thread, for ever.
 /// It is for a node within another program.
-#[doc(hidden)]
 pub fn contain_failures(handler: impl FnOnce(&str) + 'static) {
     FAILURE_HANDLER.set(Some(Box::new(handler)));
 }
@@ -104,7 +103,6 @@ impl Hangups {
 ///
 /// # Panics
 /// If the handler cannot be installed.
-#[doc(hidden)]
 pub fn user_signal() -> impl Future<Output = ()> {
     let mut signals =
         signal(SignalKind::user_defined1()).expect("failed to install the SIGUSR1 handler");

@@ -16,7 +16,6 @@ pub fn block_on<F: Future>(future: F) -> F::Output {
 }
 
 /// Like `block_on`, but fails if the runtime cannot be created, as when the process has no descriptors left.
-#[doc(hidden)]
 pub fn try_block_on<F: Future>(future: F) -> std::io::Result<F::Output> {
     let runtime = Builder::new_current_thread().enable_all().build_local(LocalOptions::default())?;
     let output = runtime.block_on(future);

@@ -6,7 +6,6 @@ pub use self::task::{Task, spawn, yield_now};
 pub use self::time::sleep;
 
 pub mod clock;
-#[doc(hidden)]
 pub mod io_threads;
 pub mod net;
 pub mod process;

@@ -347,7 +347,6 @@ impl Node {
 
 /// Returns the number of a node's tasks by the source file that spawned them. A pending timer is a task
 /// that sleeps.
-#[doc(hidden)]
 pub fn task_counts(node: NodeId) -> BTreeMap<&'static str, usize> {
     let mut counts = BTreeMap::new();
     for (file, count) in world().node(node).task_counts.borrow().iter() {

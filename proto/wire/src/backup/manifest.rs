@@ -103,7 +103,6 @@ impl Keyspace {
     }
 
     /// Returns the entry for the altered settings of a built-in keyspace, if it has any.
-    #[doc(hidden)]
     pub fn built_in(
         name: &str,
         number: u8,
@@ -117,14 +116,12 @@ impl Keyspace {
     }
 
     /// Returns whether this is an entry from `built_in`.
-    #[doc(hidden)]
     pub fn is_built_in(&self) -> bool {
         self.replication.is_empty()
     }
 
     /// Adds these options unless they have their defaults, so that earlier releases can restore the
     /// keyspace. Call it after `with_split_size`.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_options(mut self, ttl_jitter_percent: u8, is_ordered: bool) -> Keyspace {
         if ttl_jitter_percent != 0 {
@@ -137,7 +134,6 @@ impl Keyspace {
     }
 
     /// Likewise, adds `when_full`.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_eviction(mut self, evicts_when_full: bool) -> Keyspace {
         if evicts_when_full {
@@ -147,13 +143,11 @@ impl Keyspace {
     }
 
     /// Returns the eviction policy alone.
-    #[doc(hidden)]
     pub fn policy(&self) -> &str {
         self.eviction.split_once('+').map_or(&self.eviction, |(policy, _)| policy)
     }
 
     /// Returns the names and values of the further options.
-    #[doc(hidden)]
     pub fn options(&self) -> impl Iterator<Item = (&str, &str)> {
         self.eviction.split('+').skip(1).filter_map(|option| option.split_once('='))
     }

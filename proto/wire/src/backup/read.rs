@@ -22,7 +22,6 @@ pub struct Damage {
 
 /// The reason why a backup file is invalid or unreadable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum Fault {
     /// The file is not a backup, or its first bytes are corrupt.
     #[error("this is not a backup created by Evenkeel, or its header is corrupt")]

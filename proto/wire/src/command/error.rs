@@ -7,7 +7,6 @@ use crate::limits::{KEY_SIZE_MAX, PATTERN_SIZE_MAX};
 /// The command could not be parsed and was not executed. `Display` gives the error reply, including
 /// its error code.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum CommandError {
     /// The command name is unknown.
     #[error("ERR unknown command '{name}', with args beginning with: {arguments}")]

@@ -76,7 +76,6 @@ pub fn set(arguments: List<'_>) -> Result<SetOptions> {
 }
 
 /// Reads arguments that are all options of `SET`. Also returns the value of `IFEQ`.
-#[doc(hidden)]
 #[inline]
 pub fn set_options<'a>(
     command: &'static str,

@@ -19,7 +19,6 @@ pub(super) const KINDS: [u8; 6] = [READINESS, PROGRESS, GOSSIP, REPORTS, SUMMARY
 
 /// A message about the state of the members.
 #[derive(Debug, Clone, PartialEq)]
-#[non_exhaustive]
 pub enum Message {
     /// From each member to the leader of the placement group.
     Readiness(Readiness),
@@ -37,7 +36,6 @@ pub enum Message {
 
 /// Whether the rebalancer may give the sender more work.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
-#[non_exhaustive]
 pub struct Readiness {
     /// The sender has no space for more replicas.
     #[prost(bool, tag = "1")]
@@ -52,7 +50,6 @@ pub struct Readiness {
 
 /// The work that the rebalancer has left.
 #[derive(Clone, PartialEq, prost::Message)]
-#[non_exhaustive]
 pub struct Progress {
     /// The epoch of the map that the figures describe.
     #[prost(uint64, tag = "1")]

@@ -8,7 +8,6 @@ use alloc::vec::Vec;
 use bytes::{Bytes, BytesMut};
 use prost::Message as _;
 
-#[doc(hidden)]
 pub use self::typed::{Batch, Command, Evaluate, Evaluated, TypedOperation, TypedRequest};
 use super::{PeerError, encode_body};
 
@@ -22,14 +21,12 @@ pub(super) const KINDS: [u8; 3] = [REQUEST, RESPONSE, TYPED_REQUEST];
 
 /// A message of multi-master replication.
 #[derive(Debug, Clone, PartialEq)]
-#[non_exhaustive]
 pub enum Message {
     /// A request to a replica.
     Request(Request),
     /// Its result.
     Response(Response),
     /// A request on a counter or a collection, or a batch, which is sent only from cluster version 5 on.
-    #[doc(hidden)]
     TypedRequest(Box<TypedRequest>),
 }
 

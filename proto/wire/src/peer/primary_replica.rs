@@ -34,7 +34,6 @@ pub(super) const KINDS: [u8; 9] =
 
 /// A message of primary-replica replication.
 #[derive(Debug, Clone, PartialEq)]
-#[non_exhaustive]
 pub enum Message {
     /// Requests and grants a lease.
     Heartbeat(Heartbeat),
@@ -56,16 +55,13 @@ pub enum Message {
     /// A `Batch` with the epoch of its sender's map, which is not 0. Earlier releases read it as a `Batch`.
     BatchAtEpoch(Batch, u64),
     /// Needs cluster version 4.
-    #[doc(hidden)]
     MissingTables(MissingTables),
     /// `Requests` whose writes the sender may repeat, unless their ids are below this number. Needs cluster
     /// version 5.
-    #[doc(hidden)]
     RepeatableRequests(Requests, u64),
 }
 
 /// A replica asks for copies of the chunk tables that a batch has changed and that it lacks.
-#[doc(hidden)]
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct MissingTables {
     #[prost(uint32, tag = "1")]
@@ -80,7 +76,6 @@ pub struct MissingTables {
 /// A frame that a third node passes on unchanged: `Requests` or `Responses`, and from cluster version 5 on those
 /// of a replication stream.
 #[derive(Clone, PartialEq, prost::Message)]
-#[non_exhaustive]
 pub struct Relayed {
     /// The node that wrote the frame.
     #[prost(fixed64, tag = "1")]
@@ -329,7 +324,6 @@ impl Message {
     /// # Panics
     ///
     /// For any other frame.
-    #[doc(hidden)]
     #[must_use]
     pub fn to_relayed(&self, from: u64, to: u64) -> Message {
         let body = match self {

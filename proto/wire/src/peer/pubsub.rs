@@ -7,16 +7,13 @@ use bytes::{Bytes, BytesMut};
 
 use super::{PeerError, encode_body};
 
-#[doc(hidden)]
 pub mod traffic;
-#[doc(hidden)]
 pub mod waits;
 
 pub(super) const KIND: u8 = 30;
 
 /// One frame of the stream from a node to a peer.
 #[derive(Clone, PartialEq, prost::Message)]
-#[non_exhaustive]
 pub struct Frame {
     /// Identifies the sender's process.
     #[prost(fixed64, tag = "1")]
@@ -48,7 +45,6 @@ pub struct Frame {
     /// Changes that the sender has applied as a leader or a primary.
     #[prost(message, repeated, tag = "10")]
     pub changes: Vec<Change>,
-    #[doc(hidden)]
     #[prost(message, optional, tag = "11")]
     pub wait: Option<waits::Wait>,
     /// Counts the frames with `is_table_part`, including this one.
@@ -69,10 +65,8 @@ pub struct Frame {
     /// The time since the last of those publications.
     #[prost(uint64, optional, tag = "17")]
     pub published_ago_us: Option<u64>,
-    #[doc(hidden)]
     #[prost(message, optional, tag = "18")]
     pub position: Option<Position>,
-    #[doc(hidden)]
     #[prost(message, optional, tag = "19")]
     pub order_query: Option<OrderQuery>,
     /// The id of a query whose transactions have published.
@@ -81,19 +75,15 @@ pub struct Frame {
     /// The time since the sender has published a message for which it knew no subscriber on the receiver.
     #[prost(uint64, optional, tag = "21")]
     pub skipped_ago_us: Option<u64>,
-    #[doc(hidden)]
     #[prost(message, optional, tag = "22")]
     pub monitored: Option<traffic::MonitoredCommand>,
-    #[doc(hidden)]
     #[prost(message, optional, tag = "23")]
     pub hot_key_query: Option<traffic::HotKeyQuery>,
-    #[doc(hidden)]
     #[prost(message, optional, tag = "24")]
     pub hot_key_reply: Option<traffic::HotKeyReply>,
 }
 
 /// Where a frame's expiries lie in the history of their shard: log indexes, or expiry times in a cache.
-#[doc(hidden)]
 #[derive(Clone, Copy, PartialEq, prost::Message)]
 pub struct Position {
     /// The keyspace id and the shard.
@@ -106,7 +96,6 @@ pub struct Position {
 }
 
 /// Asks for a reply once the receiver's earlier transactions on these keys have published.
-#[doc(hidden)]
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct OrderQuery {
     #[prost(fixed64, tag = "1")]
@@ -122,7 +111,6 @@ pub struct OrderQuery {
 
 /// What a node knows of the sender of a ping.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
-#[non_exhaustive]
 pub struct Ack {
     /// The ping's `run_id`.
     #[prost(fixed64, tag = "1")]
@@ -140,7 +128,6 @@ pub struct Ack {
 
 /// What a client can subscribe to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, prost::Enumeration)]
-#[non_exhaustive]
 #[repr(i32)]
 pub enum Kind {
     /// A channel of `PUBLISH`.
@@ -162,7 +149,6 @@ pub enum Kind {
 
 /// The subscribers of one name on the sender.
 #[derive(Clone, PartialEq, prost::Message)]
-#[non_exhaustive]
 pub struct Subscription {
     /// What the name stands for.
     #[prost(enumeration = "Kind", tag = "1")]
@@ -177,7 +163,6 @@ pub struct Subscription {
 
 /// A published message.
 #[derive(Clone, PartialEq, prost::Message)]
-#[non_exhaustive]
 pub struct Publication {
     /// `Channel`, `Sharded` or `Elements`.
     #[prost(enumeration = "Kind", tag = "1")]
@@ -192,7 +177,6 @@ pub struct Publication {
 
 /// A change of a key.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
-#[non_exhaustive]
 pub struct Change {
     /// `None` if any key of the keyspace may have changed.
     #[prost(bytes = "bytes", optional, tag = "1")]
@@ -244,13 +228,11 @@ impl Change {
     }
 
     /// Like `of_all_keys`, for changes whose notifications will not be sent.
-    #[doc(hidden)]
     pub fn of_lost_events() -> Change {
         Change { event: "lost".into(), ..Change::default() }
     }
 
     /// Like `of_all_keys`, for the start of a leader's term.
-    #[doc(hidden)]
     pub fn of_new_leader() -> Change {
         Change { event: "leader".into(), ..Change::default() }
     }

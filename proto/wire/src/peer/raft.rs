@@ -12,7 +12,6 @@ pub(super) const KIND: u8 = 29;
 
 /// Messages of Paxos and Raft groups.
 #[derive(Clone, PartialEq, prost::Message)]
-#[non_exhaustive]
 pub struct RaftBatch {
     /// The messages.
     #[prost(message, required, tag = "1")]
@@ -24,7 +23,6 @@ pub struct RaftBatch {
 
 /// Mirrors `evenkeel_core::raft::Terms`.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
-#[non_exhaustive]
 pub struct Terms {
     /// The position of the message in the batch.
     #[prost(uint32, tag = "1")]

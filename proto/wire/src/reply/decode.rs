@@ -41,7 +41,6 @@ impl Default for Limits {
 /// The input is not a valid reply, and more input cannot fix that. The caller should close the
 /// connection.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum ReplyError {
     /// A value starts with this byte, which is not a RESP type marker.
     #[error("a reply cannot start with {}", core::ascii::escape_default(*.0))]

@@ -2,7 +2,6 @@
 
 /// The permissions that a command needs on one key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct KeyPermissions {
     /// The reply or another key reveals something of the value.
     pub read: bool,
@@ -20,13 +19,11 @@ pub const DELETE: KeyPermissions = KeyPermissions { delete: true, ..NONE };
 pub const TAKE: KeyPermissions = KeyPermissions { delete: true, ..READ };
 
 impl KeyPermissions {
-    #[doc(hidden)]
     pub fn may_change(self) -> bool {
         self.write || self.delete
     }
 
     /// Returns the flags of a key specification in `COMMAND`.
-    #[doc(hidden)]
     pub fn flags(self) -> &'static [&'static str] {
         match self {
             READ => &["RO", "access"],

@@ -10,7 +10,6 @@ use crate::number::parse_integer;
 
 /// What `COMMAND` reports about a command or a subcommand. The fields are those of `CommandInfo`.
 #[derive(Debug, Clone, Copy)]
-#[non_exhaustive]
 pub struct Spec {
     /// The name in lower case, as in `get` or `client|id`.
     pub name: &'static str,
@@ -23,7 +22,6 @@ pub struct Spec {
     /// The index of an argument that gives the number of keys after it.
     pub key_count_index: Option<u8>,
     /// The distance between those keys.
-    #[doc(hidden)]
     pub key_count_step: u8,
     /// The keys are the first half of the arguments after the option `STREAMS`.
     pub has_stream_keys: bool,
@@ -34,10 +32,8 @@ pub struct Spec {
     /// A one-line description.
     pub summary: &'static str,
     /// The permissions for each key of a data command. The last one applies to all further keys.
-    #[doc(hidden)]
     pub permissions: &'static [KeyPermissions],
     /// An option that names one more key, such as `STORE`.
-    #[doc(hidden)]
     pub key_option: Option<(&'static str, FindKey)>,
 }
 
@@ -129,7 +125,6 @@ impl Spec {
     }
 
     /// Returns whether the positions of some keys depend on the arguments.
-    #[doc(hidden)]
     #[inline]
     pub const fn has_movable_keys(&self) -> bool {
         self.key_count_index.is_some() || self.has_stream_keys || self.key_option.is_some()

@@ -23,7 +23,6 @@ const MANY_KEYS_BYTES_MIN: u64 = 16 << 20;
 /// A workload that a plan enables by name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Deserialize)]
 #[serde(rename_all = "kebab-case")]
-#[non_exhaustive]
 pub enum NamedWorkload {
     /// Every data command and option, from several clients on a few keys, checked against the model.
     Commands,
@@ -292,7 +291,6 @@ impl Knobs {
     }
 
     /// Lets a run continue past a broken internal rule, to the harm that clients see.
-    #[doc(hidden)]
     pub fn ignore_rules(&mut self) {
         self.enable(WITHOUT_RULES.to_owned());
     }

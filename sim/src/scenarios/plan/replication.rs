@@ -27,7 +27,6 @@ const MULTI_MASTER_FILES: &[&str] = &[
 
 /// The replication mode that a run concentrates on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Replication {
     /// `default` and other Paxos keyspaces.
     Paxos,

@@ -65,7 +65,6 @@ impl Knobs {
 
 impl Plan {
     /// Describes a fault, with its trigger if it has one.
-    #[doc(hidden)]
     pub fn describe(&self, fault: &Fault) -> String {
         if let Some(step) = self.knobs.step_of(fault) {
             return step.describe(fault);

@@ -35,7 +35,6 @@ pub(crate) enum Topic {
 impl Generator {
     /// Makes one sequence in three use field TTLs, `HSCAN` with `NOVALUES`, `SORT`, `LCS`,
     /// HyperLogLogs or geospatial indexes, on 15 more keys.
-    #[doc(hidden)]
     pub fn enable_extras(&mut self) {
         let keys = |topic: usize| {
             let stem = &self.keys[topic % self.keys.len()][0];
@@ -47,14 +46,12 @@ impl Generator {
 
     /// Like `enable_extras`, and adds `DUMP`, `RESTORE` and the patterns of `SORT`. The client must
     /// replace `LAST_DUMP`, and no command may be refused or have an unknown outcome.
-    #[doc(hidden)]
     pub fn enable_all_extras(&mut self) {
         self.has_all_extras = true;
         self.enable_extras();
     }
 
     /// Adds `HSETEX`, `HGETEX`, `HGETDEL`, `MSETEX`, `DELIFEQ` and `SET` with `IFEQ` to the extras.
-    #[doc(hidden)]
     pub fn enable_valkey_9(&mut self) {
         self.has_valkey_9 = true;
     }

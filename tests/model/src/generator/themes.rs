@@ -13,12 +13,10 @@ use crate::value::Type;
 const ELEMENT_SIZE: usize = 200;
 const ELEMENT_COUNT: usize = 48;
 /// A generated TTL is at most this long, or longer than a day.
-#[doc(hidden)]
 pub const SHORT_LIFETIME_MS_MAX: usize = 10_000;
 
 /// A set of related commands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Theme {
     /// Strings of any size are set, changed and deleted.
     Strings,
@@ -153,20 +151,17 @@ impl Theme {
 
 impl Generator {
     /// Makes half of the values unique. Those of a theme may get this many bytes of padding.
-    #[doc(hidden)]
     pub fn enable_unique_values(&mut self, padding_max: usize) {
         (self.unique_count, self.padding_max) = (Some(0), padding_max);
     }
 
     /// Gives each key its own hash slot, so that transactions span shards.
-    #[doc(hidden)]
     pub fn remove_hash_tags(&mut self) {
         let keys = self.keys.iter_mut().chain(&mut self.extra_keys).flatten();
         keys.for_each(|key| key.retain(|byte| !b"{}".contains(byte)));
     }
 
     /// Draws one alternative of a theme. The generator must have three keys for each hash tag.
-    #[doc(hidden)]
     pub fn draw_theme(&mut self, theme: Theme) -> Vec<Command> {
         let weighted = |&(weight, template)| std::iter::repeat_n(template, weight);
         let template = self.pick(&Vec::from_iter(theme.templates().iter().flat_map(weighted)));
@@ -189,7 +184,6 @@ impl Generator {
     }
 
     /// Draws one of the alternatives that only read.
-    #[doc(hidden)]
     pub fn draw_reads(&mut self, theme: Theme) -> Vec<Command> {
         loop {
             let commands = self.draw_theme(theme);
@@ -200,7 +194,6 @@ impl Generator {
     }
 
     /// Returns a command that lists all keys with the prefix.
-    #[doc(hidden)]
     pub fn draw_listing(&mut self, is_ordered: bool) -> Command {
         let (scans, ranges) = history::LISTINGS.split_at(3);
         let templates = if is_ordered && self.below(10) != 0 { ranges } else { scans };
@@ -209,14 +202,12 @@ impl Generator {
     }
 
     /// Returns a `WATCH` of one of the keys of a theme.
-    #[doc(hidden)]
     pub fn draw_watch(&mut self) -> Command {
         let index = self.below(3);
         vec![b"WATCH".to_vec(), self.keys[0][index].clone()]
     }
 
     /// Returns commands that read the keys of a theme, or else those of `draw`, with their expiry times.
-    #[doc(hidden)]
     pub fn read_back(&mut self, theme: Option<Theme>) -> Vec<Command> {
         let mut commands = Vec::new();
         for (tag, keys) in self.keys.clone().iter().enumerate() {

@@ -37,16 +37,18 @@ struct Filter {
 impl Firewall {
     /// Returns the settings for the client listeners.
     pub(crate) fn options(&self) -> Result<FirewallOptions, ConfigError> {
-        let mut options = FirewallOptions::default();
-        options.resp = self.resp.parse("resp")?;
-        options.http = self.http.parse("http")?;
-        options.thrift = self.thrift.parse("thrift")?;
-        options.address_connection_count_max = self.address_connection_count_max;
-        options.address_connection_rate_max = self.address_connection_rate_max;
-        options.address_request_rate_max = self.address_request_rate_max;
-        options.user_connection_count_max = self.user_connection_count_max;
-        options.user_request_rate_max = self.user_request_rate_max;
-        options.login_failure_rate_max = self.login_failure_rate_max;
+        let mut options = FirewallOptions {
+            resp: self.resp.parse("resp")?,
+            http: self.http.parse("http")?,
+            thrift: self.thrift.parse("thrift")?,
+            address_connection_count_max: self.address_connection_count_max,
+            address_connection_rate_max: self.address_connection_rate_max,
+            address_request_rate_max: self.address_request_rate_max,
+            user_connection_count_max: self.user_connection_count_max,
+            user_request_rate_max: self.user_request_rate_max,
+            login_failure_rate_max: self.login_failure_rate_max,
+            ..FirewallOptions::default()
+        };
         for text in &self.disabled_commands {
             options.disabled_commands.push(FirewallOptions::command_name(text).ok_or_else(
                 || {

@@ -253,11 +253,13 @@ impl Settings {
 
     /// Returns the options for a node in this process.
     pub(crate) fn options(&self) -> KeyspaceOptions {
-        let mut options = KeyspaceOptions::default();
-        options.number = self.number;
-        options.replicas = self.alterable.replicas;
-        options.shards = self.shards;
-        options.memory_bytes_max = self.alterable.memory_max.map(|size| size.0);
+        let mut options = KeyspaceOptions {
+            number: self.number,
+            replicas: self.alterable.replicas,
+            shards: self.shards,
+            memory_bytes_max: self.alterable.memory_max.map(|size| size.0),
+            ..KeyspaceOptions::default()
+        };
         options.eviction.clone_from(&self.alterable.eviction);
         options.default_ttl_ms = self.alterable.default_ttl.map(|ttl| ttl.0);
         options.ttl_jitter_percent = self.alterable.ttl_jitter_percent;

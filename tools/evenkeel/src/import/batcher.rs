@@ -246,9 +246,7 @@ impl OpenKey {
             let size_max = self.limit.map_or(usize::MAX, |(size, _)| size.max(STRING_SIZE_MAX));
             return if self.string.len() <= size_max { Ok(()) } else { Err(STRING_TOO_LARGE) };
         };
-        if !builder.add_decoded(element, clock::wall_ms()) {
-            return Err("the type of an element is not supported");
-        }
+        builder.add_decoded(element, clock::wall_ms());
         match self.limit {
             Some((size, reason)) if size <= builder.size() => Err(reason),
             _ if builder.is_too_large() => Err(ELEMENT_TOO_LARGE),

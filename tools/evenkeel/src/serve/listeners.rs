@@ -66,8 +66,7 @@ pub(super) async fn start(
     }
     gateway.announce_addresses(listen.announce_redis.as_ref(), listen.announce_sentinel.as_ref());
     if let Some(address) = listen.http {
-        let mut options = HttpOptions::default();
-        options.hosts = listen.http_hosts.clone();
+        let options = HttpOptions { hosts: listen.http_hosts.clone() };
         let bound = gateway.listen_http(address, options).await;
         check_bound("HTTP clients (`listen.http`)", address, bound, listen.skip_busy)?;
     }

@@ -31,7 +31,6 @@ pub struct AlteredSettings {
 
 impl Catalog {
     /// Returns the altered settings of the built-in keyspaces, by number.
-    #[doc(hidden)]
     pub fn built_in(&self) -> &[AlteredSettings; 2] {
         &self.built_in
     }

@@ -29,7 +29,6 @@ pub struct CatalogCommand {
 
 /// A change to the catalog.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Change {
     /// Raises the cluster version. The sender has checked that every member supports it.
     RaiseVersion(u32),
@@ -63,9 +62,7 @@ pub enum Change {
     SetVoters(Configuration),
     /// Records that no node with a map from before `SetVoters` has a lease or can get one.
     FinishVoterChange,
-    #[doc(hidden)]
     SetRedisState(RedisState),
-    #[doc(hidden)]
     AlterBuiltIn(Box<[AlteredSettings; 2]>),
 }
 

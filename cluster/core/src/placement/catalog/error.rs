@@ -8,7 +8,6 @@ use crate::placement::{MapError, NAME_SIZE_MAX};
 
 /// The reason why a keyspace or a change to the catalog was rejected.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum CatalogError {
     /// The name is too long or has a character that is not allowed.
     InvalidName(String),

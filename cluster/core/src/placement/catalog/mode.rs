@@ -9,7 +9,6 @@ use super::{CatalogError, printable};
 
 /// How a keyspace is replicated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-#[non_exhaustive]
 pub enum Mode {
     /// Durable and linearizable: each shard is a Multi-Paxos group.
     Paxos,
@@ -25,7 +24,6 @@ pub enum Mode {
 
 /// When a primary acknowledges a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
-#[non_exhaustive]
 pub enum Acks {
     /// After all in-sync replicas have it.
     #[default]

@@ -7,7 +7,6 @@ use super::{Catalog, CatalogError, Mode, Shard, printable};
 
 /// What a client sees of concurrent writes to one key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
-#[non_exhaustive]
 pub enum Conflicts {
     /// All of them, until a later write replaces them.
     #[default]
@@ -18,7 +17,6 @@ pub enum Conflicts {
 
 /// How many replicas must answer a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
-#[non_exhaustive]
 pub enum Consistency {
     /// Any one.
     One,

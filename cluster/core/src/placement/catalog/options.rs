@@ -15,7 +15,6 @@ use crate::placement::{MapError, NAME_SIZE_MAX};
 /// The optional settings of a keyspace. `None` selects the default when a keyspace is created, and
 /// keeps the current value when it is altered.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-#[non_exhaustive]
 pub struct KeyspaceOptions {
     /// The number passed to `SELECT`. The default is the lowest free one.
     pub number: Option<u8>,
@@ -56,7 +55,6 @@ impl KeyspaceOptions {
     ///
     /// # Errors
     /// It cannot.
-    #[doc(hidden)]
     pub fn check_order(&self, mode: Mode, partitioner: Partitioner) -> Result<(), MapError> {
         match self.is_ordered {
             Some(true) if !mode.uses_consensus() && mode != Mode::Local => {

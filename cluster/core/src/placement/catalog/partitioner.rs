@@ -7,7 +7,6 @@ use super::{CatalogError, printable};
 
 /// How a keyspace's shards are assigned to nodes. Except with `Range`, a key's hash slot decides its shard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
-#[non_exhaustive]
 pub enum Partitioner {
     /// To the nodes with the fewest replicas.
     #[default]

@@ -36,7 +36,6 @@ const SYSTEM_MEMORY_BYTES: u64 = 16 * 1024 * 1024;
 
 /// New assignments of shards to nodes.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-#[non_exhaustive]
 pub struct Moves {
     /// The shards that change, each with all of its new replicas.
     pub shards: Vec<(ShardId, Configuration)>,
@@ -292,7 +291,6 @@ impl Moves {
 
 impl PlacementMap {
     /// Returns `shared` if it has the settings with which a cluster starts.
-    #[doc(hidden)]
     pub fn unaltered_shared(&self) -> Option<&KeyspaceEntry> {
         let found = self.catalog.named(SHARED_NAME).filter(|it| it.id == KeyspaceId(1))?;
         let name = (SHARED_NAME, NUMBER_MIN);

@@ -14,7 +14,6 @@ const LABEL_SIZE_MAX: usize = 253;
 
 /// What a node has published for the placement of replicas.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-#[non_exhaustive]
 pub struct NodeProfile {
     /// The availability zone or rack. A node without one shares its zone with no other node.
     pub zone: Option<String>,
@@ -55,7 +54,6 @@ impl NodeProfile {
 
 impl PlacementMap {
     /// Returns the zone that a member has published.
-    #[doc(hidden)]
     pub fn zone_of(&self, node: ReplicaId) -> Option<&str> {
         self.catalog.profile(&self.node(node)?.name)?.zone.as_deref()
     }

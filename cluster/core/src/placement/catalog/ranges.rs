@@ -37,7 +37,6 @@ pub enum Boundary {
 
 /// The range of one shard. It ends where the next one begins.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
-#[non_exhaustive]
 pub struct KeyRange {
     /// The lowest key that it can have.
     pub start: Bytes,

@@ -16,7 +16,6 @@ const MOVE_COUNT_MAX: u32 = 256;
 
 /// The part of the catalog that controls the rebalancer.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-#[non_exhaustive]
 pub struct Rebalancing {
     /// False in a cluster that was created without a rebalancer, until an operator turns it on.
     pub is_enabled: bool,

@@ -27,7 +27,6 @@ pub struct RedisState {
 }
 
 impl Catalog {
-    #[doc(hidden)]
     pub fn redis_state(&self) -> &RedisState {
         &self.redis_state
     }
@@ -37,7 +36,6 @@ impl KeyspaceEntry {
     /// Returns the settings that apply now, given the keyspaces of the catalog and the setting of
     /// `default`. Only eviction ends with that of database 0: a store never begins to evict because
     /// another keyspace does.
-    #[doc(hidden)]
     pub fn in_effect(&self, all: &[KeyspaceEntry], default: WhenFull) -> Cow<'_, KeyspaceEntry> {
         let Some((first, _)) = split_name(&self.name).filter(|_| self.inherits_eviction) else {
             return Cow::Borrowed(self);

@@ -8,7 +8,6 @@ use crate::placement::MapError;
 
 /// What a Paxos or Raft keyspace does when the disk or the memory of a replica runs out.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
-#[non_exhaustive]
 pub enum WhenFull {
     /// It refuses writes, and loses no key.
     #[default]
@@ -34,7 +33,6 @@ impl WhenFull {
     ///
     /// # Errors
     /// It does not.
-    #[doc(hidden)]
     pub fn check_mode(mode: Mode) -> Result<(), MapError> {
         match mode {
             Mode::Paxos | Mode::Raft => Ok(()),
@@ -53,7 +51,6 @@ impl WhenFull {
     ///
     /// # Errors
     /// The policy selects keys to delete, but the keyspace deletes none.
-    #[doc(hidden)]
     pub fn check_policy(self, mode: Mode, name: &str) -> Result<(), MapError> {
         if !name.starts_with("volatile-") || !mode.is_durable() || self == WhenFull::Evict {
             return Ok(());

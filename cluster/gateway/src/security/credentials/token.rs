@@ -25,7 +25,6 @@ const CACHE_SIZE_MAX: usize = 8 << 20;
 
 /// The settings for JSON Web Tokens.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct TokenOptions {
     /// The required value of `iss`.
     pub issuer: String,
@@ -46,7 +45,6 @@ pub struct TokenOptions {
 /// Gives roles to the tokens in which a claim has a value.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Deserialize, serde::Serialize)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct RoleMapping {
     /// The claim, as a dotted path.
     pub claim: String,

@@ -88,10 +88,11 @@ fn database_settings(first: &KeyspaceInfo, map: &PlacementMap) -> (Mode, Keyspac
     let least = if mode.uses_consensus() { VOTER_COUNT_WANTED } else { 1 };
     let keeps_replicas =
         mode == first.mode && (least..=map.servers().count()).contains(&first.replicas.into());
-    let mut options = KeyspaceOptions::default();
-    options.replicas = keeps_replicas.then_some(first.replicas);
-    options.memory_bytes_max =
-        first.has_budget.then_some(first.status.bytes_max.max(MEMORY_BYTES_MIN));
+    let mut options = KeyspaceOptions {
+        replicas: keeps_replicas.then_some(first.replicas),
+        memory_bytes_max: first.has_budget.then_some(first.status.bytes_max.max(MEMORY_BYTES_MIN)),
+        ..KeyspaceOptions::default()
+    };
     // `default` may have a `volatile-*` policy without evicting, which no other keyspace can.
     let policy = first.status.eviction;
     let when_full = first.when_full.filter(|_| VERSION_SETTINGS <= map.catalog().version());

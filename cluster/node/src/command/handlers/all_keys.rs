@@ -22,7 +22,6 @@ pub(super) const COMMANDS: &[DataCommand] = &[
 ];
 
 /// What such a command asks of its keyspace.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum AllKeys<'a> {
     DbSize,

@@ -159,9 +159,12 @@ impl Decoded<'_> {
         let size = element.size() + cost;
         self.size += size;
 
-        if !is_valid || !builder.add_decoded(element, now_ms) {
+        if !is_valid {
             return Err(bad_data("the stream is inconsistent"));
-        } else if size_max < self.size {
+        }
+        builder.add_decoded(element, now_ms);
+
+        if size_max < self.size {
             return Err(too_large(size_max));
         } else if self.key.is_some() {
             self.parts.extend(builder.take(false).iter().map(Part::new));

@@ -19,12 +19,10 @@ use evenkeel_wire::reply::Reply;
 use evenkeel_wire::table::Spec;
 
 pub use self::builder::{EntryId, PartBuilder};
-#[doc(hidden)]
 pub use self::strings::StringParts;
 use super::ADDS;
 use super::arguments::{argument, at_least, keyword, parse_score};
 use super::payload::bad_data;
-#[doc(hidden)]
 use super::transfer::{TRANSFER_TTL_MS, is_transfer_key, lost};
 use crate::command::registry::{Action, DataCommand};
 use crate::evaluation::events::{Event, Events};

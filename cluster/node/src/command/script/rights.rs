@@ -9,7 +9,6 @@ const SHOWN_SIZE_MAX: usize = 64;
 /// For each permission, the prefixes of the names on which the caller has it. The default allows
 /// nothing.
 #[derive(Clone, PartialEq, prost::Message)]
-#[non_exhaustive]
 pub struct Rights {
     /// The keys that may be read.
     #[prost(string, repeated, tag = "1")]

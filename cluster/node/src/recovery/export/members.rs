@@ -9,7 +9,6 @@ use crate::context::Shards;
 
 impl Export {
     /// Adds the log of a further member of the same server. Call it before any shard is exported.
-    #[doc(hidden)]
     pub fn add_member(&mut self, member: Export) {
         assert!(member.further.is_empty(), "only the first member has further ones");
         self.report.damaged.extend_from_slice(&member.report.damaged);

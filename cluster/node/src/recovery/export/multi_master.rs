@@ -121,7 +121,6 @@ impl<'a> StoredCopy<'a> {
 }
 
 /// Appends a key of a multi-master keyspace, given its reply to `DUMP`. Returns `None` if that is malformed.
-#[doc(hidden)]
 pub fn append_dump(parts: &mut Vec<PartBuilder>, dump: &Entry<'_>) -> Option<()> {
     let expiry = dump.expires_at_ms.to_string();
     let words: [&[u8]; 5] = [b"RESTORE", dump.key, expiry.as_bytes(), dump.value, b"ABSTTL"];

@@ -240,8 +240,7 @@ fn group_without_records_waits_out_the_lease() {
 fn map_with_keyspace() -> (PlacementMap, u32) {
     let map = placement::initial_map(&crate::common::cluster(1, SHARD_COUNT));
     let mut map = map.unwrap();
-    let mut options = KeyspaceOptions::default();
-    options.shards = Some(1);
+    let options = KeyspaceOptions { shards: Some(1), ..KeyspaceOptions::default() };
     let entry = plan::create(&map, "a", Mode::Paxos, &options).unwrap();
     let group = Shards::of(&entry).groups().start;
     let command = CatalogCommand { at_epoch: map.epoch(), change: Change::Create(entry) };

@@ -19,7 +19,6 @@ use crate::work_memory::{NO_MEMORY, Reservation};
 const SETTING_COMMANDS: [(&str, usize); 5] =
     [("set", 2), ("setnx", 2), ("getset", 2), ("setex", 3), ("psetex", 3)];
 
-#[doc(hidden)]
 impl Node {
     /// Starts a command that sets a string of more than `STRING_SIZE_MAX` bytes. Returns `None` for any other.
     pub fn start_large_set(
@@ -50,7 +49,6 @@ impl Node {
 }
 
 /// Memory that other work cannot take until this value is dropped.
-#[doc(hidden)]
 pub struct MemoryClaim(Reservation);
 
 impl MemoryClaim {

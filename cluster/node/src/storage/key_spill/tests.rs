@@ -233,8 +233,8 @@ fn every_durable_keyspace_spills_its_keys_and_finds_them() {
     ] {
         runtime::block_on(async {
             let node = start(&common::cluster(1, 1), &MemoryDisk::new(), 64 << 20).await;
-            let mut options = KeyspaceOptions::default();
-            options.partitioner = Some(partitioner);
+            let options =
+                KeyspaceOptions { partitioner: Some(partitioner), ..KeyspaceOptions::default() };
             let keyspace = create(&node, mode, options).await;
             set_keys(&node, keyspace, (10..60).map(|key| format!("k{key}")), "old").await;
             let spill = async || {

@@ -16,7 +16,6 @@ const NOT_X509: &str = "a `CERTIFICATE` block is not a valid X.509 certificate";
 
 /// The fields of a certificate that an operator needs.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct CertificateInfo {
     /// The distinguished name of the subject.
     pub subject: String,

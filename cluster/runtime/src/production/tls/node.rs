@@ -103,7 +103,6 @@ impl NodeTls {
 
 impl Connector {
     /// Accepts every certificate from these CAs, whichever names it has.
-    #[doc(hidden)]
     #[must_use]
     pub fn for_any_name(mut self, roots: &Roots) -> Connector {
         let verifier = ChainVerifier {

@@ -23,7 +23,6 @@ pub fn wall_ms() -> u64 {
 }
 
 /// Like `wall_ms`, in microseconds. The simulated wall clock has whole milliseconds.
-#[doc(hidden)]
 pub fn wall_us() -> u64 {
     wall_ms().saturating_mul(1000)
 }

@@ -61,7 +61,6 @@ impl TcpListener {
     ///
     /// # Errors
     /// Never.
-    #[doc(hidden)]
     pub fn limit_unsent(&self, _size: u32) -> io::Result<()> {
         Ok(())
     }
@@ -257,7 +256,6 @@ pub struct TcpWriter {
 
 impl TcpWriter {
     /// Like `write_all` for `bytes[*written..]`, but cancel safe: it advances `written`.
-    #[doc(hidden)]
     pub fn poll_write_rest(
         &mut self,
         context: &mut Context<'_>,
@@ -279,7 +277,6 @@ impl TcpWriter {
     }
 
     /// Like `poll_write_rest`, but it works on any thread and fails with `WouldBlock` instead of waiting.
-    #[doc(hidden)]
     pub fn write_now(&mut self, bytes: &[u8], written: &mut usize) -> io::Result<()> {
         match self.poll_write_rest(
             &mut Context::from_waker(std::task::Waker::noop()),

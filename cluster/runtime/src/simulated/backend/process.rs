@@ -43,5 +43,4 @@ pub async fn terminated() {
 }
 
 /// Has no effect, because a simulated failure ends only its own node.
-#[doc(hidden)]
 pub fn contain_failures(_handler: impl FnOnce(&str) + 'static) {}

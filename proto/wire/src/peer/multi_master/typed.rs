@@ -7,7 +7,6 @@ use prost::Message as _;
 
 use super::{Request, Response};
 
-#[doc(hidden)]
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct TypedRequest {
     /// It has no operation of its own.
@@ -17,7 +16,6 @@ pub struct TypedRequest {
     pub operation: Option<TypedOperation>,
 }
 
-#[doc(hidden)]
 #[derive(Clone, PartialEq, prost::Oneof)]
 pub enum TypedOperation {
     /// Return the versions of this key with all elements.
@@ -32,7 +30,6 @@ pub enum TypedOperation {
 }
 
 /// Reads or merges of several keys.
-#[doc(hidden)]
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Batch {
     #[prost(message, repeated, tag = "1")]
@@ -40,7 +37,6 @@ pub struct Batch {
 }
 
 /// Commands on one key, which take effect together.
-#[doc(hidden)]
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Evaluate {
     #[prost(bytes = "bytes", tag = "1")]
@@ -52,7 +48,6 @@ pub struct Evaluate {
     pub commands: Vec<Command>,
 }
 
-#[doc(hidden)]
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Command {
     #[prost(bytes = "bytes", repeated, tag = "1")]
@@ -60,7 +55,6 @@ pub struct Command {
 }
 
 /// The result of `Evaluate`. It is sent as `Response::versions`.
-#[doc(hidden)]
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Evaluated {
     /// Nothing was done, because the replica lacks a write of an abridged set in `Evaluate::seen`.
@@ -85,12 +79,10 @@ pub struct Evaluated {
 }
 
 impl Evaluated {
-    #[doc(hidden)]
     pub fn into_response(self) -> Response {
         Response { versions: self.encode_to_vec().into(), ..Response::default() }
     }
 
-    #[doc(hidden)]
     pub fn from_response(response: Response) -> Option<Evaluated> {
         Evaluated::decode(response.versions).ok()
     }

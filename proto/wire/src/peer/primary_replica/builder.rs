@@ -36,7 +36,6 @@ impl EncodedWork {
         EncodedWork::of_list(arguments.list(0))
     }
 
-    #[doc(hidden)]
     #[inline]
     pub fn of_list(arguments: List<'_>) -> EncodedWork {
         let size = |argument: &[u8]| field_size(argument.len() as u64) + argument.len();
@@ -46,7 +45,6 @@ impl EncodedWork {
     }
 
     /// Like `of_list`, into a buffer.
-    #[doc(hidden)]
     #[inline]
     pub fn append_list(arguments: List<'_>, target: &mut Vec<u8>) {
         arguments.for_each(|argument| {
@@ -56,7 +54,6 @@ impl EncodedWork {
     }
 
     /// The inverse of `append_list`.
-    #[doc(hidden)]
     pub fn arguments_of(encoded: &[u8]) -> Vec<Bytes> {
         EncodedWork(encoded.to_vec()).decode().arguments
     }
@@ -67,7 +64,6 @@ impl EncodedWork {
     }
 
     /// Puts further arguments in front.
-    #[doc(hidden)]
     #[must_use]
     pub fn after(&self, arguments: List<'_>) -> EncodedWork {
         let mut work = EncodedWork::of_list(arguments);
@@ -75,14 +71,12 @@ impl EncodedWork {
         work
     }
 
-    #[doc(hidden)]
     #[inline]
     pub fn as_bytes(&self) -> &[u8] {
         &self.0
     }
 
     /// Returns the size of the encoding, in bytes.
-    #[doc(hidden)]
     #[inline]
     pub fn size(&self) -> usize {
         self.0.len()
@@ -119,7 +113,6 @@ impl FrameBuilder {
     }
 
     /// Like `add_request`, for the bytes of an `EncodedWork`.
-    #[doc(hidden)]
     #[inline]
     pub fn add_encoded_request(
         &mut self,
@@ -156,7 +149,6 @@ impl FrameBuilder {
     }
 
     /// Turns a complete `Requests` frame into `Message::RepeatableRequests`.
-    #[doc(hidden)]
     pub fn set_settled_below(&mut self, id: u64) {
         put_field(3, VARINT, id, &mut self.body);
     }

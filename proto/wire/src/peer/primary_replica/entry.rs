@@ -43,7 +43,6 @@ const DECISION: u8 = 15;
 
 /// A change to a replica's copy of a keyspace.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Entry<'a> {
     /// Sets a key.
     Put {
@@ -88,31 +87,56 @@ pub enum Entry<'a> {
         expires_at_ms: u64,
     },
     /// Changes a chunk table. Needs cluster version 4.
-    #[doc(hidden)]
-    Table { shard: u16, id: u64, change: TableChange<'a> },
+    Table {
+        shard: u16,
+        id: u64,
+        change: TableChange<'a>,
+    },
     /// Some entries of a large write, which are applied with the last part. Needs cluster version 4.
-    #[doc(hidden)]
-    Part { shard: u16, index: u32, is_last: bool, entries: &'a [u8] },
+    Part {
+        shard: u16,
+        index: u32,
+        is_last: bool,
+        entries: &'a [u8],
+    },
     /// A prepared transaction writes a key. If the primary changes before `Unmark`, the key is deleted. Needs
     /// cluster version 4.
-    #[doc(hidden)]
-    Mark { key: &'a [u8], transaction: u64 },
-    #[doc(hidden)]
-    Unmark { shard: u16, transaction: u64 },
+    Mark {
+        key: &'a [u8],
+        transaction: u64,
+    },
+    Unmark {
+        shard: u16,
+        transaction: u64,
+    },
     /// A process's request with this id was executed, and its receipts below `floor` may be dropped. The reply
     /// is empty for `OK`; a long one continues in further entries. Needs cluster version 5.
-    #[doc(hidden)]
-    Receipt { shard: u16, node: u64, run_id: u64, id: u64, floor: u64, reply: &'a [u8] },
+    Receipt {
+        shard: u16,
+        node: u64,
+        run_id: u64,
+        id: u64,
+        floor: u64,
+        reply: &'a [u8],
+    },
     /// The copy that is being refilled descends from that of this epoch. Needs cluster version 5.
-    #[doc(hidden)]
-    History { shard: u16, since_epoch: u64 },
+    History {
+        shard: u16,
+        since_epoch: u64,
+    },
     /// The next piece of a transaction's prepared writes, which `Unmark` ends. Needs cluster version 5.
-    #[doc(hidden)]
-    Intent { shard: u16, transaction: u64, piece: &'a [u8] },
+    Intent {
+        shard: u16,
+        transaction: u64,
+        piece: &'a [u8],
+    },
     /// A transaction is committed, and these shards may still have its intents. Without any, the decision is
     /// dropped. Needs cluster version 5.
-    #[doc(hidden)]
-    Decision { shard: u16, transaction: u64, shards: &'a [[u8; 2]] },
+    Decision {
+        shard: u16,
+        transaction: u64,
+        shards: &'a [[u8; 2]],
+    },
 }
 
 /// Iterates over encoded entries, each with its keyspace id. Ends after the first error.

@@ -15,7 +15,6 @@ use bytes::{Buf, BufMut, BytesMut};
 use super::entry::{put_sized, take_sized};
 
 /// A table's version is the number of its edits.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TableChange<'a> {
     /// Edits of the table with this version follow, and then its root. Version 0 creates it.

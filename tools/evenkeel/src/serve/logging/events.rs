@@ -77,17 +77,20 @@ impl Events {
 fn convert(record: &Record) -> Event {
     let leads = record.fields.iter().find(|(name, _)| *name == "leads").map(|(_, value)| value);
     let fields = record.fields.iter().filter(|(name, _)| !["key", "leads"].contains(name));
-    let mut event = Event::default();
-    event.time_ms = record.time_ns() / 1_000_000;
-    event.level = record.level.min(Level::INFO).as_str().to_lowercase();
-    event.target = record.target.to_owned();
-    event.message = match leads {
-        Some(Value::Bool(true)) => "this node became the leader of a consensus group".to_owned(),
-        Some(_) => "this node stopped leading a consensus group".to_owned(),
-        None => escape(&record.message),
-    };
-    event.fields = fields.map(|(name, it)| ((*name).to_owned(), escape(&it.to_string()))).collect();
-    event
+    Event {
+        time_ms: record.time_ns() / 1_000_000,
+        level: record.level.min(Level::INFO).as_str().to_lowercase(),
+        target: record.target.to_owned(),
+        message: match leads {
+            Some(Value::Bool(true)) => {
+                "this node became the leader of a consensus group".to_owned()
+            }
+            Some(_) => "this node stopped leading a consensus group".to_owned(),
+            None => escape(&record.message),
+        },
+        fields: fields.map(|(name, it)| ((*name).to_owned(), escape(&it.to_string()))).collect(),
+        ..Event::default()
+    }
 }
 
 fn is_similar(a: &Event, b: &Event) -> bool {

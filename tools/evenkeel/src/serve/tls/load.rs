@@ -83,10 +83,12 @@ pub(super) fn load(tls: &Tls, node: &str, known: Option<u64>) -> Result<Option<L
     let acceptor = |name, protocols: &[&str]| {
         tls.covers(name).then(|| Acceptor::new(&identity, clients, protocols))
     };
-    let mut listeners = ListenerTls::default();
-    listeners.resp = acceptor("resp", &[]);
-    listeners.http = acceptor("http", &ListenerTls::HTTP_PROTOCOLS);
-    listeners.thrift = acceptor("thrift", &[]);
+    let mut listeners = ListenerTls {
+        resp: acceptor("resp", &[]),
+        http: acceptor("http", &ListenerTls::HTTP_PROTOCOLS),
+        thrift: acceptor("thrift", &[]),
+        ..ListenerTls::default()
+    };
     let authorities = roots.as_ref().map_or(Vec::new(), |it| authorities(tls, &identity, it));
     let mut in_use = Vec::new();
     for (name, key, all) in

@@ -63,9 +63,8 @@ impl PartBuilder {
         self.push(Element { name: name.into(), value: value.into(), score });
     }
 
-    /// Adds an element of an RDB value. Returns `false` if its type is unknown.
-    #[doc(hidden)]
-    pub fn add_decoded(&mut self, element: rdb::Element, now_ms: u64) -> bool {
+    /// Adds an element of an RDB value.
+    pub fn add_decoded(&mut self, element: rdb::Element, now_ms: u64) {
         use rdb::Element::{Bytes, Consumer, Entry, Field, Group, Pending, Scored, StreamState};
         let pair = |id: StreamId| (id.ms, id.sequence);
         match element {
@@ -86,9 +85,7 @@ impl PartBuilder {
             Pending { id, delivered_ms, delivery_count } => {
                 self.add_pending(pair(id), delivered_ms, delivery_count)
             }
-            _ => return false,
         }
-        true
     }
 
     /// Adds an entry to a stream. Each field is followed by its value.

@@ -15,7 +15,6 @@ pub(super) const TYPE_NAME: &str = "string";
 const ZEROS: [u8; 8192] = [0; 8192];
 
 /// A string as a sequence of `RESTOREPART` commands.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct StringParts {
     key: Bytes,
