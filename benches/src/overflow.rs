@@ -97,7 +97,7 @@ fn row(value_size: usize, requests: u64, cache: &Cache, before: Status, after: S
         percent(cache.memory_hits),
         percent(cache.disk_hits),
         reads / hits,
-        100.0 * since(|status| status.strangers) / requests as f64,
+        100.0 * since(|status| status.false_positives) / requests as f64,
         written / since(|status| status.admitted_bytes),
         written / requests as f64,
         after.memory_bytes as f64 / after.keys as f64,

@@ -68,7 +68,7 @@ pub struct Lost {
     /// The version of the lost value.
     pub version: u64,
     /// The value pointer: the record's location and the operation index in its batch.
-    pub home: (Location, u32),
+    pub pointer: (Location, u32),
 }
 
 impl Pass {
@@ -261,13 +261,8 @@ impl SegmentCheck {
                 return Ok((lost, Some(rank)));
             }
             match known {
-                Ok(UnspilledKey { key, found, home: pointer }) if !self.has(pointer.0) => {
-                    lost.push(Lost {
-                        slot,
-                        key: key.into(),
-                        version: found.version,
-                        home: pointer,
-                    });
+                Ok(UnspilledKey { key, found, pointer }) if !self.has(pointer.0) => {
+                    lost.push(Lost { slot, key: key.into(), version: found.version, pointer });
                 }
                 Err(spilled @ Spilled { vicinity, .. })
                     if !self.has_within(vicinity.segment, vicinity.offset, GRANULE_SIZE) =>

@@ -192,7 +192,7 @@ pub enum Input {
     SnapshotInstalled(SnapshotMark),
     /// The result of a log fetch: entries that are no longer in memory, read from disk for a
     /// lagging follower.
-    Recalled {
+    LogFetched {
         /// The lagging follower.
         to: ReplicaId,
         /// The index before the first fetched entry.
@@ -266,7 +266,7 @@ pub enum Effect {
     /// The read must be retried, possibly on another replica.
     ReadRefused(ReadId, Refusal),
     /// A peer needs entries that are no longer in memory. The driver either reads some of them from
-    /// disk and passes them in `Input::Recalled`, or sends a snapshot and then reports
+    /// disk and passes them in `Input::LogFetched`, or sends a snapshot and then reports
     /// `Input::SnapshotEnded`.
     CatchUp {
         /// The lagging follower.

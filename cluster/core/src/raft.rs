@@ -19,7 +19,7 @@ pub enum Terms {
     /// It refers to none, or the algorithm is Paxos.
     #[default]
     None,
-    /// For `Message::Accept` and `Input::Recalled`, whose entries all have one term.
+    /// For `Message::Accept` and `Input::LogFetched`, whose entries all have one term.
     Entries {
         /// The term of the entry before them, or 0 if it is not in memory.
         previous: u64,

@@ -382,7 +382,7 @@ impl Replica {
             Input::Persisted(token) => self.on_persisted(now, token, effects),
             Input::Applied(index) => self.on_applied(index),
             Input::SnapshotInstalled(mark) => self.on_snapshot_installed(now, mark, terms, effects),
-            Input::Recalled { to, after, payloads } => {
+            Input::LogFetched { to, after, payloads } => {
                 self.on_log_fetched(to, after, payloads, terms, effects);
             }
             Input::SnapshotEnded { to } => self.on_snapshot_ended(to),

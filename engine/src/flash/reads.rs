@@ -194,7 +194,7 @@ impl Flash {
             }
             // The item was removed during the read, or another key has the same fingerprint.
             (None, _) | (Some(_), Outcome::FalsePositive) => {
-                self.status.strangers += 1;
+                self.status.false_positives += 1;
                 None
             }
         };

@@ -19,7 +19,7 @@ pub struct Status {
     pub hits: u64,
     /// Number of false positives: reads that found another key's value, or one that had just been
     /// removed.
-    pub strangers: u64,
+    pub false_positives: u64,
     /// Number of reads that found corruption and were treated as misses.
     pub damaged: u64,
     /// Number of device reads.
@@ -55,7 +55,7 @@ impl Status {
             ("bytes_max", self.disk_bytes_max),
             ("memory_bytes", self.memory_bytes),
             ("hits", self.hits),
-            ("strangers", self.strangers),
+            ("strangers", self.false_positives),
             ("damaged", self.damaged),
             ("device_reads", self.device_reads),
             ("admitted", self.admitted),

@@ -55,9 +55,7 @@ impl Engine {
             if let Operation::Write { buffer, .. } = &write {
                 let (chunks, bytes) = match kind {
                     StreamKind::Main => (&mut self.status.chunks, &mut self.status.chunk_bytes),
-                    StreamKind::Cold => {
-                        (&mut self.status.aside_chunks, &mut self.status.aside_bytes)
-                    }
+                    StreamKind::Cold => (&mut self.status.cold_chunks, &mut self.status.cold_bytes),
                 };
                 *chunks += 1;
                 *bytes += buffer.len() as u64;

@@ -179,9 +179,9 @@ pub struct EngineStatus {
     /// Bytes written to the main stream, including headers and padding.
     pub chunk_bytes: u64,
     /// Number of chunks written to the cold stream, by compaction and checkpoints.
-    pub aside_chunks: u64,
+    pub cold_chunks: u64,
     /// Bytes written to the cold stream.
-    pub aside_bytes: u64,
+    pub cold_bytes: u64,
     /// Number of checkpoints that took effect.
     pub checkpoints: u64,
     /// The segment in which replay would begin.
@@ -214,7 +214,7 @@ pub struct EngineStatus {
     /// Number of payloads stored compressed.
     pub compressed: u64,
     /// Number of payloads that proved incompressible and were stored uncompressed.
-    pub compressed_in_vain: u64,
+    pub incompressible: u64,
     /// ID of the root key, if the directory is encrypted.
     pub key: Option<KeyId>,
 }
@@ -251,7 +251,7 @@ impl Engine {
             payload_bytes: log.given + cold.given,
             stored_bytes: log.stored + cold.stored,
             compressed: log.compressed + cold.compressed,
-            compressed_in_vain: log.incompressible + cold.incompressible,
+            incompressible: log.incompressible + cold.incompressible,
             key: self.superblock.wrap.map(|wrap| wrap.root),
             ..self.status.clone()
         }

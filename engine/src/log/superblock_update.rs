@@ -21,7 +21,7 @@ pub struct Checkpoint {
     pub upto: Sequence,
     /// The last cold-stream record that the checkpoint depends on, including values copied by
     /// compaction.
-    pub aside_upto: u64,
+    pub cold_upto: u64,
     /// Segments that are unreferenced once the checkpoint takes effect.
     pub victims: Vec<u32>,
 }
@@ -90,7 +90,7 @@ impl Engine {
         false
     }
 
-    /// Commits a checkpoint. Once all records up to `upto` and `aside_upto` are durable, the start
+    /// Commits a checkpoint. Once all records up to `upto` and `cold_upto` are durable, the start
     /// of replay moves to `start`, the victims are released, and `Event::Housekeeping` is emitted.
     /// After a power loss before that point, the previous checkpoint applies.
     ///
@@ -123,7 +123,7 @@ impl Engine {
 
         let is_durable = |checkpoint: &mut Checkpoint| {
             let durable =
-                checkpoint.upto.0 <= self.log.durable && checkpoint.aside_upto <= self.cold.durable;
+                checkpoint.upto.0 <= self.log.durable && checkpoint.cold_upto <= self.cold.durable;
             durable || planted(Bug::CheckpointAheadOfLog)
         };
 

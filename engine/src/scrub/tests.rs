@@ -101,7 +101,7 @@ fn settle(engine: &mut Engine) -> Vec<Event> {
 fn checkpoint(engine: &mut Engine, victims: Vec<u32>) {
     let start = engine.mark();
     commit(engine);
-    engine.commit_checkpoint(Checkpoint { start, upto: engine.durable(), aside_upto: 0, victims });
+    engine.commit_checkpoint(Checkpoint { start, upto: engine.durable(), cold_upto: 0, victims });
     settle(engine);
 }
 

@@ -31,7 +31,7 @@ pub struct UnspilledKey<'a> {
     /// Its version, expiry time and value.
     pub found: Found<'a>,
     /// Its value pointer, if a log backs the store.
-    pub home: (Location, u32),
+    pub pointer: (Location, u32),
 }
 
 impl Rank {
@@ -127,7 +127,7 @@ impl Store {
             let ValuePointer { location, operation } = self.header(address).pointer;
             let key = self.key(address);
             let found = self.found(address);
-            (rank, Ok(UnspilledKey { key, found, home: (location, operation) }))
+            (rank, Ok(UnspilledKey { key, found, pointer: (location, operation) }))
         })
     }
 

@@ -44,7 +44,7 @@ pub(crate) async fn check(world: &Rc<World>) {
         );
         return world.fail("scrub", claim, Vec::new());
     }
-    world.record_effect(Kind::Scrub, status.mended + status.detours);
+    world.record_effect(Kind::Scrub, status.repaired + status.repair_checkpoints);
     world.hosts[index].is_damaged.set(false);
     world.hosts[index].is_scrubbed.set(true);
     injector::kill(world, index, KillMode::Power(Tearing::LoseAll), Duration::from_millis(100));

@@ -82,9 +82,9 @@ pub(crate) fn scrub_fields(status: &ScrubStatus) -> [(&'static str, u64); 11] {
         ("scrub_asked", status.asked),
         ("scrub_answered", status.answered),
         ("scrub_damaged", status.damaged),
-        ("scrub_mended", status.mended),
+        ("scrub_mended", status.repaired),
         ("scrub_left", status.left),
-        ("scrub_detours", status.detours),
+        ("scrub_detours", status.repair_checkpoints),
     ]
 }
 

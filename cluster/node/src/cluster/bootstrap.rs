@@ -254,7 +254,9 @@ async fn check_name_is_unused(
         send_join(config, security, recipient, join_request(config, ReplicaId(0), addresses)).await;
     // A responder lists itself last. This node has no replica id yet, so its own listener returns
     // an empty list.
-    if answer.is_some_and(|answer| answer.met.last().is_some_and(|member| member.name == *name)) {
+    if answer.is_some_and(|answer| {
+        answer.known_members.last().is_some_and(|member| member.name == *name)
+    }) {
         let problem = format!(
             "another process runs as `{name}` at {}: stop it, or give this node a different \
              `node.name`",
@@ -291,7 +293,7 @@ async fn join(
             // The responder may belong to another bootstrap, so keep tokens only from the member
             // that admits this node.
             let members = reply
-                .met
+                .known_members
                 .into_iter()
                 .map(|KnownMember { name, replica }| (name, ReplicaId(replica)));
             let (tokens, members): (Vec<_>, Vec<_>) =

@@ -126,7 +126,7 @@ impl Membership {
             placement: map.encode().into(),
             refused,
             leader: None,
-            met: self.members.to_join_reply(),
+            known_members: self.members.to_join_reply(),
         }
     }
 

@@ -53,7 +53,7 @@ pub struct NodeStatus {
     /// Writes rejected because the keys of `default` exceeded its memory budget.
     pub memory_refusals: u64,
     /// The status of spilled keys in `default`.
-    pub shelving: KeySpillStatus,
+    pub key_spill: KeySpillStatus,
     /// Disk flushes.
     pub flushes: u64,
     /// Disk reads, excluding recovery.
@@ -69,7 +69,7 @@ pub struct NodeStatus {
     /// Payloads that are stored compressed.
     pub log_compressed: u64,
     /// Payloads that were found to be incompressible.
-    pub log_compressed_in_vain: u64,
+    pub log_incompressible: u64,
     /// The id of the root key; empty if the data directory is not encrypted.
     pub log_encryption_key: String,
     /// The name of the disk I/O backend.
@@ -85,7 +85,7 @@ pub struct NodeStatus {
     /// Replica reads answered within the staleness bound, without contacting the leader.
     pub replica_reads_at_once: u64,
     /// ReadIndex requests sent to leaders. One request serves all waiting reads.
-    pub replica_questions: u64,
+    pub read_index_requests: u64,
     /// Times that a peer's clock rate differed from this node's by more than leases allow.
     pub clock_alarms: u64,
     /// Writes from this node's clients that have a request id and are in flight.
@@ -181,11 +181,11 @@ pub struct ScrubStatus {
     /// Corrupt values found.
     pub damaged: u64,
     /// Corrupt values that were rewritten from memory or from another replica.
-    pub mended: u64,
+    pub repaired: u64,
     /// Corrupt values for which no intact copy has been found yet.
     pub left: u64,
     /// Checkpoints taken so that recovery skips a corrupt range.
-    pub detours: u64,
+    pub repair_checkpoints: u64,
 }
 
 /// The status of one keyspace.
@@ -231,7 +231,7 @@ pub struct KeySpillStatus {
     /// Records read to reload individual keys.
     pub record_reads: u64,
     /// False positives: reloaded keys that were not the requested key.
-    pub strangers: u64,
+    pub false_positives: u64,
     /// Reloads of all spilled keys in a bucket of the index.
     pub bucket_reads: u64,
     /// Times that a committed write had to wait for a spilled key.

@@ -191,7 +191,7 @@ impl Checkpointer {
         Probe::SegmentsFreed.reach_if(|| !victims.is_empty());
 
         let cold_upto = self.storage.engine().cold_appended();
-        let checkpoint = Checkpoint { start, upto, aside_upto: cold_upto, victims };
+        let checkpoint = Checkpoint { start, upto, cold_upto, victims };
         self.storage.engine_mut().commit_checkpoint(checkpoint);
         while self.storage.engine().is_committing() && !self.context.is_stopping() {
             runtime::sleep(POLL_INTERVAL).await;

@@ -220,7 +220,7 @@ impl Scrubber {
             "the log has a corrupt or torn range that a restart would replay; taking a checkpoint \
              to skip it"
         );
-        self.update_status(|status| status.detours += 1);
+        self.update_status(|status| status.repair_checkpoints += 1);
         self.storage.note_relocation();
     }
 
@@ -303,7 +303,7 @@ impl Scrubber {
         let before = self.storage.damage().set_unrepaired(segment, unrepaired);
         self.update_status(|status| {
             status.damaged += (repaired + unrepaired).saturating_sub(before);
-            status.mended += repaired;
+            status.repaired += repaired;
         });
         if pages != 0 {
             self.storage.note_relocation();

@@ -55,10 +55,13 @@ impl KnownMembers {
             ours.name == theirs.name && ours.replica != theirs.replica
         };
         let known = bootstrap_token::extract(&self.recorded.borrow());
-        let have_tokens = !known.is_empty() && !hello.birthmarks.is_empty();
-        let share_none = have_tokens && known.iter().all(|ours| !hello.birthmarks.contains(ours));
+        let have_tokens = !known.is_empty() && !hello.bootstrap_tokens.is_empty();
+        let share_none =
+            have_tokens && known.iter().all(|ours| !hello.bootstrap_tokens.contains(ours));
         is_only_server && share_none
-            || known.iter().any(|ours| hello.birthmarks.iter().any(|theirs| differ(ours, theirs)))
+            || known
+                .iter()
+                .any(|ours| hello.bootstrap_tokens.iter().any(|theirs| differ(ours, theirs)))
     }
 
     /// Returns the bootstrap tokens of the first initial members by name. Those are placement voters, which every node
@@ -74,7 +77,7 @@ impl KnownMembers {
     /// repeats it.
     pub(crate) fn record_bootstrap_token(&self, hello: &Hello) {
         let is_own = |token: &&KnownMember| token.name == hello.name;
-        let Some(token) = hello.birthmarks.iter().find(is_own) else { return };
+        let Some(token) = hello.bootstrap_tokens.iter().find(is_own) else { return };
         let is_known =
             bootstrap_token::extract(&self.recorded.borrow()).iter().any(|token| is_own(&token));
         if is_known

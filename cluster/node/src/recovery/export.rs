@@ -224,7 +224,7 @@ impl Export {
             key: Bytes::copy_from_slice(indexed.key),
             version: indexed.found.version,
             expires_at_ms: indexed.found.expires_at_ms,
-            pointer: indexed.home,
+            pointer: indexed.pointer,
         };
         let mut keys: Vec<KeyPointer> = indexed.map(to_pointer).collect();
         if let Some(writes) = self.rebuilt.remove(&number) {

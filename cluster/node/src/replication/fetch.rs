@@ -235,7 +235,7 @@ impl ValueFetcher {
         // Look each key up just before its read, because compaction may move it while earlier
         // batches are read.
         let mut on_disk =
-            keys.iter().filter_map(|key| self.locate(number, key)).map(|lost| (lost.home, lost));
+            keys.iter().filter_map(|key| self.locate(number, key)).map(|lost| (lost.pointer, lost));
         loop {
             let reads = self.storage.begin_reads(&mut on_disk, REQUEST_READ_COUNT_MAX);
             if reads.is_empty() {
@@ -291,7 +291,7 @@ impl ValueFetcher {
         let store = self.storage.store_of(number);
         let found = store.peek_unspilled(slot, key)?;
         let Value::Log(location, index) = found.value else { return None };
-        Some(Lost { slot, key: key.into(), version: found.version, home: (location, index) })
+        Some(Lost { slot, key: key.into(), version: found.version, pointer: (location, index) })
     }
 
     /// Fetches a value that is unreadable here from another replica, and maps a failure to the

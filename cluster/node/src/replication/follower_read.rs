@@ -56,7 +56,7 @@ pub(crate) struct FollowerReads {
     fetcher: Rc<ValueFetcher>,
     replica_reads: Cell<u64>,
     replica_reads_at_once: Cell<u64>,
-    replica_questions: Cell<u64>,
+    read_index_requests: Cell<u64>,
 }
 
 /// How fresh a follower's state is, and the reads that wait for it to be fresher.
@@ -113,7 +113,7 @@ impl FollowerReads {
             fetcher: Rc::clone(fetcher),
             replica_reads: Cell::default(),
             replica_reads_at_once: Cell::default(),
-            replica_questions: Cell::default(),
+            read_index_requests: Cell::default(),
         })
     }
 
@@ -151,7 +151,7 @@ impl FollowerReads {
     pub(crate) fn report(&self, status: &mut NodeStatus) {
         status.replica_reads = self.replica_reads.get();
         status.replica_reads_at_once = self.replica_reads_at_once.get();
-        status.replica_questions = self.replica_questions.get();
+        status.read_index_requests = self.read_index_requests.get();
     }
 
     async fn read_when_fresh(
@@ -272,7 +272,7 @@ impl FollowerReads {
     /// Queries the leader, waits until its read index is applied, and returns its time. Returns
     /// `None` if the query fails or either step times out.
     async fn query_leader(&self, number: u32, leader: ReplicaId) -> Option<u64> {
-        count(&self.replica_questions);
+        count(&self.read_index_requests);
         let sent_at = Moment::now();
         let request = Request::new(number, Task::ReadIndex);
         let deadline_us = sent_at.monotonic_us + FOLLOWER_READ_TIMEOUT.as_micros() as u64;

@@ -313,7 +313,7 @@ impl Groups {
     pub(crate) fn report(&self, status: &mut NodeStatus) {
         status.shard_count = self.built_in.len() - 1;
         status.leader_changes = self.leader_changes.get();
-        status.shelving.stalls = self.stalls.get();
+        status.key_spill.stalls = self.stalls.get();
         status.commit_us = quantiles(&self.commit_us.borrow());
         for group in self.iter().skip(1) {
             let core = group.core.status();

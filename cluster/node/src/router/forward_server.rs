@@ -167,12 +167,12 @@ impl ForwardServer {
 
     /// Converts the result of a forwarded request to its wire outcome and sends it.
     fn send_result(&self, admitted: &AdmittedRequest, response: Result<Reply, Unserved>) {
-        let Request { group, request_id: stamp, is_retry: is_copy, .. } = admitted.request;
+        let Request { group, request_id: stamp, is_retry, .. } = admitted.request;
         let is_unapplied = |request_id| {
             let group = self.groups.get(group);
             group.machine().sessions.lookup(request_id) == SessionLookup::New
         };
-        let may_still_come = response.is_ok() && !is_copy && stamp.is_some_and(is_unapplied);
+        let retry_may_differ = response.is_ok() && !is_retry && stamp.is_some_and(is_unapplied);
         let outcome = match response {
             Ok(value) => ForwardOutcome::Reply(Bytes::from(reply::encode(&value))),
             Err(Unserved::NotLeader(leader)) => {
@@ -186,23 +186,23 @@ impl ForwardServer {
                 ForwardOutcome::Busy(Busy {})
             }
         };
-        self.send_outcome(admitted, outcome, may_still_come);
+        self.send_outcome(admitted, outcome, retry_may_differ);
     }
 
-    /// Sends the reply and ends the request. `may_still_come` is set for a write that was answered
+    /// Sends the reply and ends the request. `retry_may_differ` is set for a write that was answered
     /// without a log entry, so that a retry of it could still take effect.
     fn send_outcome(
         &self,
         admitted: &AdmittedRequest,
         outcome: ForwardOutcome,
-        may_still_come: bool,
+        retry_may_differ: bool,
     ) {
         self.in_flight_count.set(self.in_flight_count.get() - 1);
         let id = admitted.id;
         let is_late = admitted.is_late;
         let frame = |outcome| {
             let outcome = Some(outcome);
-            Frame::ForwardReply(ForwardReply { id, outcome, may_still_come, is_late })
+            Frame::ForwardReply(ForwardReply { id, outcome, retry_may_differ, is_late })
         };
         if self.peers.send_reply(&admitted.reservation, &frame(outcome)).is_err() {
             let error = ErrorKind::ReplyTooLarge.error(": request less data");

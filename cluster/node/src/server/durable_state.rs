@@ -99,7 +99,7 @@ impl Node {
             let store = self.storage.store_of(number);
             let slots = self.context.slots_of(number);
             for (_, key) in slots.flat_map(|slot| store.all_from(slot, Rank::default())) {
-                if let Ok(UnspilledKey { key, home: (location, index), .. }) = key {
+                if let Ok(UnspilledKey { key, pointer: (location, index), .. }) = key {
                     by_record.entry(location).or_default().push((index, key.to_vec()));
                 }
             }

@@ -1,7 +1,7 @@
 //! Brings a lagging follower up to date while clients continue to write.
 //!
 //! ```text
-//! Effect::CatchUp ─▶ entries still in the log? ──yes──▶ read a batch ──▶ Input::Recalled
+//! Effect::CatchUp ─▶ entries still in the log? ──yes──▶ read a batch ──▶ Input::LogFetched
 //!                              │ no
 //!                              ▼
 //!                     wait for a permit ──▶ send a snapshot ──▶ Input::SnapshotEnded
@@ -149,7 +149,7 @@ impl CatchUp {
             let is_in_log = end == Some(first) || self.has_entries(number, first);
             if is_in_log && let Some((payloads, term)) = self.read_entries(number, first).await {
                 end = Some(LogIndex(first.0 + payloads.len() as u64));
-                let input = Input::Recalled { to, after: first.previous(), payloads };
+                let input = Input::LogFetched { to, after: first.previous(), payloads };
                 self.groups.step_with(number, input, Terms::Entries { previous: 0, term });
                 continue;
             }

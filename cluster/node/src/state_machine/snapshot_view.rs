@@ -87,8 +87,8 @@ pub(crate) struct SnapshotView {
 impl ViewEntry {
     /// Describes this entry's value for a repair from another replica.
     pub(crate) fn to_lost(&self) -> Lost {
-        let ViewEntry { slot, key, version, pointer: home, .. } = self;
-        Lost { slot: *slot, key: key[..].into(), version: *version, home: *home }
+        let ViewEntry { slot, key, version, pointer, .. } = self;
+        Lost { slot: *slot, key: key[..].into(), version: *version, pointer: *pointer }
     }
 }
 
@@ -299,14 +299,14 @@ pub(super) fn capture(slot: u16, key: &[u8], found: &Found<'_>, store: &Store) -
     let version = found.version;
     let expires_at_ms = found.expires_at_ms;
     let size = found.size;
-    let home = store.value_pointer(slot, key).expect("every replicated value is in the log");
+    let pointer = store.value_pointer(slot, key).expect("every replicated value is in the log");
     ViewEntry {
         slot,
         key: Bytes::copy_from_slice(key),
         version,
         expires_at_ms,
         size,
-        pointer: home,
+        pointer,
         value: None,
         value_type: store.value_type(slot, key),
     }

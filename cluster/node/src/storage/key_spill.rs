@@ -275,13 +275,13 @@ impl KeySpill {
     /// Fills in this module's fields of the node's status.
     pub(crate) fn report(&self, status: &mut NodeStatus) {
         let stores = self.storage.stores();
-        let spill = &mut status.shelving;
+        let spill = &mut status.key_spill;
         spill.keys = self.storage.all_stores().sum(|store| store.spilled_len() as u64);
         spill.index_bytes = self.storage.all_stores().sum(Store::index_bytes);
         let free_entries = stores.ids().map(|id| stores.get(id).spill_groups_left() as u64);
         spill.shelves_left = free_entries.min().unwrap_or_default();
         spill.record_reads = self.record_reads.get();
-        spill.strangers = self.false_positives.get();
+        spill.false_positives = self.false_positives.get();
         spill.bucket_reads = self.bucket_reads.get();
     }
 

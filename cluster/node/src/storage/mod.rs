@@ -349,7 +349,7 @@ impl Storage {
         status.log_payload_bytes = engine.payload_bytes;
         status.log_stored_bytes = engine.stored_bytes;
         status.log_compressed = engine.compressed;
-        status.log_compressed_in_vain = engine.compressed_in_vain;
+        status.log_incompressible = engine.incompressible;
         status.log_encryption_key = engine.key.map(|key| key.to_string()).unwrap_or_default();
         status.disk_backend = engine.disk.to_string();
     }

@@ -143,7 +143,7 @@ impl Forwarder {
 
     /// Passes a reply to the task that waits for it. Returns the reply if there is no such task.
     pub(crate) fn handle_reply(&self, answer: ForwardReply) -> Option<ForwardReply> {
-        if answer.may_still_come
+        if answer.retry_may_differ
             && self.in_flight.with(answer.id, |pending| pending.was_retried) == Some(true)
             && !PlantedBug::FirstAnswerCounts.is_planted()
         {
@@ -173,7 +173,7 @@ impl Forwarder {
     /// the frame while it waits.
     fn send_forward(&self, id: u64, leader: ReplicaId, request: &Request, is_retry: bool) -> bool {
         let mut forward = Box::new(encode_request(id, request, self.peers.map_epoch()));
-        forward.is_copy = is_retry && 0 < forward.session;
+        forward.is_retry = is_retry && 0 < forward.session;
         self.peers.send(leader, &Frame::Forward(forward))
     }
 }

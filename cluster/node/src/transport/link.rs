@@ -248,8 +248,8 @@ impl NodeIdentity {
             to: to.to_owned(),
             peer_address: String::new(),
             age_us: runtime::clock::monotonic_us(),
-            hears_nothing: false,
-            birthmarks: Vec::new(),
+            receives_nothing: false,
+            bootstrap_tokens: Vec::new(),
             durable: 0,
         }
     }
@@ -467,7 +467,7 @@ impl Peers {
     /// Handles an accepted `Hello`: marks the peer as alive and reconnects if the link is stale.
     pub(super) fn on_hello(&self, hello: &Hello) {
         let Some(link) = self.link(&hello.name) else { return };
-        link.record_hello(hello.hears_nothing);
+        link.record_hello(hello.receives_nothing);
         link.reported.version.set(hello.version_max);
         link.reported.replica.set(hello.node);
         if !link.connected.get() {
@@ -476,7 +476,7 @@ impl Peers {
         }
         let connected_for_us =
             runtime::clock::monotonic_us().saturating_sub(link.connected_at_us.get());
-        if hello.hears_nothing && SILENCE_US_MAX < connected_for_us {
+        if hello.receives_nothing && SILENCE_US_MAX < connected_for_us {
             // The peer receives nothing from this node. After a partition heals, TCP's
             // retransmission backoff delays recovery, and nothing else reveals it because replies
             // use another connection.
@@ -625,7 +625,7 @@ impl Peers {
         {
             hello.peer_address = advertised.to_string();
         }
-        hello.hears_nothing = self.link(to).is_some_and(|link| !link.is_responsive());
+        hello.receives_nothing = self.link(to).is_some_and(|link| !link.is_responsive());
         Hello { durable: self.durable.get(), ..hello }
     }
 }

@@ -173,7 +173,7 @@ impl DuplicateFilter {
     /// flagged and is served. So is any read, which is resent with the same id if its reply is
     /// lost.
     fn must_ignore(&mut self, forward: &Forward) -> bool {
-        0 < forward.session && !forward.is_copy && self.is_duplicate(forward.id)
+        0 < forward.session && !forward.is_retry && self.is_duplicate(forward.id)
     }
 
     /// Records `id` and returns whether it was seen before. Returns `false` for an id older than
@@ -516,7 +516,7 @@ async fn serve_frames<H: PeerHandler>(
             (frame, Phase::Running(handler)) => {
                 link = link.or_else(|| handler.peers().link(&hello.name));
                 link.iter().for_each(|link| match &frame {
-                    AnyMessage::Base(Frame::Hello(it)) => link.record_hello(it.hears_nothing),
+                    AnyMessage::Base(Frame::Hello(it)) => link.record_hello(it.receives_nothing),
                     _ => link.record_received(),
                 });
                 state.dispatch(&handler, hello, number, frame);
@@ -628,12 +628,8 @@ mod tests {
     #[test]
     fn retries_by_the_sender_are_served() {
         let mut duplicates = DuplicateFilter::new();
-        let forward = |id, session, is_retry| Forward {
-            id,
-            session,
-            is_copy: is_retry,
-            ..Forward::default()
-        };
+        let forward =
+            |id, session, is_retry| Forward { id, session, is_retry, ..Forward::default() };
         assert!(!duplicates.must_ignore(&forward(1, 0, false)));
         assert!(!duplicates.must_ignore(&forward(1, 0, false)));
         assert!(!duplicates.must_ignore(&forward(2, 7, false)));

@@ -158,7 +158,7 @@ impl PeerConnection {
                 to: name.to_owned(),
                 peer_address: String::new(),
                 age_us: 0,
-                hears_nothing: false,
+                receives_nothing: false,
                 durable: 0,
                 ..Hello::default()
             }))

@@ -138,7 +138,7 @@ fn stale_reads_skip_read_index_but_see_the_connections_writes() {
                 assert_eq!(run(node, &reader(), &["GET", "key"]).await, Reply::bulk("first"));
             }
         }
-        assert_eq!(sum(&nodes, |status| status.replica_questions), 2);
+        assert_eq!(sum(&nodes, |status| status.read_index_requests), 2);
         assert_eq!(sum(&nodes, |status| status.replica_reads_at_once), 198);
         for node in &nodes {
             let order = reader();
@@ -148,7 +148,7 @@ fn stale_reads_skip_read_index_but_see_the_connections_writes() {
                 assert_eq!(run(node, &order, &["GET", "key"]).await, Reply::bulk(&value));
             }
         }
-        assert_eq!(sum(&nodes, |status| status.replica_questions), 102);
+        assert_eq!(sum(&nodes, |status| status.read_index_requests), 102);
     });
 }
 
@@ -167,7 +167,7 @@ fn concurrent_reads_share_a_read_index_request() {
                 assert_eq!(reply.await, Some(Reply::bulk("value")));
             }
         }
-        let requests = sum(&nodes, |status| status.replica_questions);
+        let requests = sum(&nodes, |status| status.read_index_requests);
         assert!((2..=8).contains(&requests), "{requests} ReadIndex requests for 2000 reads");
     });
 }

@@ -203,8 +203,8 @@ fn scrub_repairs_the_values_of_a_keyspace_from_its_other_replicas() {
         wait_until("all writes are applied", || keys() == KEY_COUNT as u64).await;
         assert!(0 < corrupt_blocks(&disks[0], 3));
         let status = scrub(&nodes[0]).await;
-        assert!(0 < status.mended && status.left == 0, "{status:?}");
-        assert_eq!(scrub(&nodes[0]).await.mended, status.mended);
+        assert!(0 < status.repaired && status.left == 0, "{status:?}");
+        assert_eq!(scrub(&nodes[0]).await.repaired, status.repaired);
         check_all(&nodes[0], number, "a").await;
     });
 }

@@ -93,7 +93,11 @@ fn corrupt_values_are_repaired_from_peers() {
         // not in their key index.
         runtime::sleep(Duration::from_millis(500)).await;
         let intact = scrub(&nodes[0]).await;
-        assert_eq!((intact.damaged, intact.left, intact.detours), (0, 0, 0), "{intact:?}");
+        assert_eq!(
+            (intact.damaged, intact.left, intact.repair_checkpoints),
+            (0, 0, 0),
+            "{intact:?}"
+        );
         assert!(500_000 < intact.bytes_read, "{intact:?}");
 
         assert!(20 < corrupt_blocks(&first_disks[0], 3));
@@ -102,16 +106,19 @@ fn corrupt_values_are_repaired_from_peers() {
             assert_eq!(reply, Reply::bulk(value(index)), "key-{index}");
         }
         let first_pass = scrub(&nodes[0]).await;
-        assert!(5 < first_pass.mended && first_pass.left == 0, "{first_pass:?}");
-        assert_eq!(first_pass.detours, 1, "expected one repair checkpoint: {first_pass:?}");
+        assert!(5 < first_pass.repaired && first_pass.left == 0, "{first_pass:?}");
+        assert_eq!(
+            first_pass.repair_checkpoints, 1,
+            "expected one repair checkpoint: {first_pass:?}"
+        );
         let second_pass = scrub(&nodes[0]).await;
         assert_eq!(
-            (second_pass.mended, second_pass.left),
-            (first_pass.mended, 0),
+            (second_pass.repaired, second_pass.left),
+            (first_pass.repaired, 0),
             "{second_pass:?}"
         );
         let others = scrub(&nodes[1]).await;
-        assert_eq!((others.damaged, others.detours), (0, 0), "{others:?}");
+        assert_eq!((others.damaged, others.repair_checkpoints), (0, 0), "{others:?}");
     });
     // The repaired node restarts with only one peer and has all of its data.
     let disks = disks.map(|disk| disk.power_cut(|_, _| false));
@@ -151,7 +158,7 @@ fn unrepairable_values_are_reported_and_can_be_overwritten() {
         assert!(20 < corrupt_blocks(&disk, 3));
         let first_pass = scrub(&node).await;
         assert!(
-            5 < first_pass.left && first_pass.damaged == first_pass.left + first_pass.mended,
+            5 < first_pass.left && first_pass.damaged == first_pass.left + first_pass.repaired,
             "{first_pass:?}"
         );
         let second_pass = scrub(&node).await;

@@ -152,7 +152,7 @@ impl Sender {
             to: String::new(),
             peer_address: String::new(),
             age_us: 0,
-            hears_nothing: false,
+            receives_nothing: false,
             durable: 0,
             ..Hello::default()
         };

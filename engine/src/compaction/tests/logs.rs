@@ -245,7 +245,7 @@ fn retired_segments_are_not_counted_as_used() {
     let _pin = engine.pin();
     let start = engine.mark();
     let upto = engine.durable();
-    engine.commit_checkpoint(Checkpoint { start, upto, aside_upto: 0, victims: vec![1, 2] });
+    engine.commit_checkpoint(Checkpoint { start, upto, cold_upto: 0, victims: vec![1, 2] });
     while engine.poll(&mut Context::from_waker(Waker::noop()), &mut Vec::new()).is_ready() {}
     assert_eq!(engine.retired_count(), 2);
     let used = |corrupt| state(&engine, &store, &corrupt, 0).used / SEGMENT;

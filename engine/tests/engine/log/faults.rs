@@ -299,7 +299,7 @@ fn an_unidentifiable_segment_is_released_when_unreferenced() {
     }
     let start = run.engine.mark();
     let upto = Sequence(start.sequence.0 - 1);
-    let checkpoint = Checkpoint { start, upto, aside_upto: 0, victims: Vec::new() };
+    let checkpoint = Checkpoint { start, upto, cold_upto: 0, victims: Vec::new() };
     run.engine.commit_checkpoint(checkpoint);
     run.settle().expect("no disk faults");
     for block in (0..options().segment_size as usize).step_by(BLOCK_SIZE) {

@@ -45,7 +45,7 @@ fn write_provisional(engine: &mut Engine, commits: bool) {
     }
     if commits {
         let victims = Vec::new();
-        engine.commit_checkpoint(Checkpoint { start, upto, aside_upto: cold_upto, victims });
+        engine.commit_checkpoint(Checkpoint { start, upto, cold_upto, victims });
     }
     settle(engine).expect("no disk faults");
 }

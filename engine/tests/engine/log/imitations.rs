@@ -240,7 +240,7 @@ fn checkpoint(run: &mut Run, victims: Vec<u32>) {
 
     let start = run.engine.mark();
     let upto = run.engine.durable();
-    run.engine.commit_checkpoint(Checkpoint { start, upto, aside_upto: 0, victims });
+    run.engine.commit_checkpoint(Checkpoint { start, upto, cold_upto: 0, victims });
     run.settle().expect("no disk faults");
 }
 

@@ -51,8 +51,8 @@ impl Process {
         let start = self.run.engine.mark();
         let location = self.commit(&[b"checkpoint"]);
         let upto = self.run.engine.durable();
-        let aside_upto = self.run.engine.cold_appended();
-        self.run.engine.commit_checkpoint(Checkpoint { start, upto, aside_upto, victims });
+        let cold_upto = self.run.engine.cold_appended();
+        self.run.engine.commit_checkpoint(Checkpoint { start, upto, cold_upto, victims });
         self.run.settle().expect("no disk faults");
         location
     }

@@ -56,7 +56,7 @@ fn write_amplification(key_count: usize, segment_size: u64, round_count: u32) ->
         put_all(&mut keys, drawn);
         let after = keys.engine.status();
         let log = after.chunk_bytes - before.chunk_bytes;
-        let all = log + after.aside_bytes - before.aside_bytes;
+        let all = log + after.cold_bytes - before.cold_bytes;
         let [log, moved, pages, all] =
             [log, keys.moved, keys.pages, all].map(|bytes| bytes as f64 / keys.written as f64);
         println!(

@@ -24,7 +24,7 @@ pub(crate) fn check_full_disk(encoding: Encoding, seed: u64) -> Result<(), Strin
     }
     let start = run.engine.mark();
     let upto = Sequence(start.sequence.0 - 1);
-    let checkpoint = Checkpoint { start, upto, aside_upto: 0, victims: vec![1, 2, 3] };
+    let checkpoint = Checkpoint { start, upto, cold_upto: 0, victims: vec![1, 2, 3] };
     run.engine.commit_checkpoint(checkpoint);
     run.settle()?;
     let status = run.engine.status();

@@ -437,7 +437,7 @@ impl KvModel {
             !self.store.live().contains_key(victim) && !waits(victim, &self.shards)
         });
         let mut upto = Sequence(0);
-        let mut aside_upto = 0;
+        let mut cold_upto = 0;
         let allowance = Allowance { room: u64::MAX, usual: 2_000, is_short: random.one_in(2) };
         self.store.choose_bases(allowance);
         self.reload_bases()?;
@@ -446,7 +446,7 @@ impl KvModel {
             let mut append = |page: &[u8]| {
                 let record = state(RecordKind::Page, number, 0, page);
                 let (cold_sequence, location) = engine.append_cold(&record)?;
-                aside_upto = cold_sequence;
+                cold_upto = cold_sequence;
                 Ok(location)
             };
             let written = self.store.write_pages(slots, 0, &mut append);
@@ -466,8 +466,8 @@ impl KvModel {
             }
         }
         // The checkpoint also depends on all values copied before it.
-        let aside_upto = aside_upto.max(self.engine.cold_appended());
-        self.engine.commit_checkpoint(Checkpoint { start, upto, aside_upto, victims });
+        let cold_upto = cold_upto.max(self.engine.cold_appended());
+        self.engine.commit_checkpoint(Checkpoint { start, upto, cold_upto, victims });
         for _ in 0..random.below(12) {
             self.write(random)?;
             if random.one_in(4) {

@@ -212,8 +212,8 @@ impl ManagedLog {
         for part in list.chunks(16 * 1024) {
             upto = engine.append(&record(RecordKind::State, part)).expect("free space").0;
         }
-        let aside_upto = engine.cold_appended();
-        engine.commit_checkpoint(Checkpoint { start, upto, aside_upto, victims });
+        let cold_upto = engine.cold_appended();
+        engine.commit_checkpoint(Checkpoint { start, upto, cold_upto, victims });
         settle(engine).expect("no disk faults");
         assert!(!engine.is_committing(), "the checkpoint took effect");
     }

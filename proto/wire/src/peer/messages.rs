@@ -45,12 +45,12 @@ pub struct Hello {
     /// True if the sender has received nothing from the receiver for some time, which means that
     /// the receiver's messages are not arriving.
     #[prost(bool, tag = "33")]
-    pub hears_nothing: bool,
+    pub receives_nothing: bool,
     /// The bootstrap tokens known to the sender: each initial member's name, with its random token
     /// in the `replica` field. They distinguish separate bootstraps of the same cluster. Set only
     /// in the first `Hello` on a connection.
     #[prost(message, repeated, tag = "34")]
-    pub birthmarks: Vec<KnownMember>,
+    pub bootstrap_tokens: Vec<KnownMember>,
     /// Sequence number of the last durable record in the sender's on-disk log. Older releases send
     /// 0.
     #[prost(uint64, tag = "35")]
@@ -142,7 +142,7 @@ pub struct Forward {
     /// number. Its reply must then be recorded in the replication log, even if the write changes
     /// nothing.
     #[prost(bool, tag = "31")]
-    pub is_copy: bool,
+    pub is_retry: bool,
     /// After the keys selected by `flush_upto`, also deletes all other keys from this scan cursor
     /// on. The reply is then an array of the number deleted and, unless the scan is complete, the
     /// next cursor. Older releases ignore the field and reply with the number only.
@@ -193,7 +193,7 @@ pub struct ForwardReply {
     /// True if the write changed nothing and was therefore not logged. If a retry of it is in
     /// flight, the retry may see different data and get a different reply.
     #[prost(bool, tag = "8")]
-    pub may_still_come: bool,
+    pub retry_may_differ: bool,
     /// True if the read was delayed before its lookup, so later reads of the same pipeline may have
     /// observed an older state.
     #[prost(bool, tag = "9")]
@@ -406,7 +406,7 @@ pub struct JoinReply {
     /// The member incarnations known to the responder. They are passed on so that this record
     /// survives the loss of the responder's disk.
     #[prost(message, repeated, tag = "6")]
-    pub met: Vec<KnownMember>,
+    pub known_members: Vec<KnownMember>,
 }
 
 /// An incarnation of a member that some node has seen and recorded.

@@ -88,8 +88,8 @@ impl Fixture {
         self.appended.clear();
         self.commit(1);
         let upto = self.engine.durable();
-        let aside_upto = self.engine.cold_appended();
-        self.engine.commit_checkpoint(Checkpoint { start, upto, aside_upto, victims });
+        let cold_upto = self.engine.cold_appended();
+        self.engine.commit_checkpoint(Checkpoint { start, upto, cold_upto, victims });
         self.poll_until_idle();
     }
 

@@ -284,7 +284,7 @@ impl World {
         let terms = Terms::Entries { previous: 0, term: self.stored_term(from, first) };
         self.step_with(
             from,
-            Input::Recalled { to, after: first.previous(), payloads },
+            Input::LogFetched { to, after: first.previous(), payloads },
             terms,
             output,
         );

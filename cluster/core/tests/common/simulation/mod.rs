@@ -299,7 +299,7 @@ impl World {
                     self.oracle.statistics.log_fetches += 1;
                     let terms =
                         Terms::Entries { previous: 0, term: self.oracle.term_at(after.next()) };
-                    self.step_with(from, Input::Recalled { to, after, payloads }, terms);
+                    self.step_with(from, Input::LogFetched { to, after, payloads }, terms);
                 }
             }
             Event::SnapshotArrives { from, to, mark } => {

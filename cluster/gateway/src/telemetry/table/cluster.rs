@@ -95,7 +95,7 @@ pub(super) const CLUSTER: &[Figure] = &[
         .counter("evenkeel_replica_reads_total", "Reads that this node answered as a follower."),
     field("replica_reads_at_once", Number(|it| it.status.replica_reads_at_once))
         .counter("evenkeel_replica_reads_local_total", "Replica reads answered without contacting the leader."),
-    field("replica_questions", Number(|it| it.status.replica_questions))
+    field("replica_questions", Number(|it| it.status.read_index_requests))
         .counter("evenkeel_read_index_requests_total", "ReadIndex requests sent to leaders."),
     field("clock_alarms", Number(|it| it.status.clock_alarms))
         .counter("evenkeel_clock_alarms_total", "Times that a peer's clock rate differed from this node's by more than leases allow."),

@@ -32,19 +32,19 @@ pub(super) const LOG: &[Figure] = &[
         .counter("evenkeel_compaction_waits_total", "Write attempts that waited for compaction to free space."),
     field("memory_refusals", Number(|it| it.status.memory_refusals))
         .counter("evenkeel_memory_full_refusals_total", "Writes rejected because the keys of a durable keyspace exceeded its memory budget."),
-    field("index_bytes", Number(|it| it.status.shelving.index_bytes))
+    field("index_bytes", Number(|it| it.status.key_spill.index_bytes))
         .gauge("evenkeel_index_bytes", "Memory used by the index of the default keyspace."),
-    field("shelved_keys", Number(|it| it.status.shelving.keys))
+    field("shelved_keys", Number(|it| it.status.key_spill.keys))
         .gauge("evenkeel_spilled_keys", "Keys spilled to disk."),
-    field("shelves_left", Number(|it| it.status.shelving.shelves_left))
+    field("shelves_left", Number(|it| it.status.key_spill.shelves_left))
         .gauge("evenkeel_spill_table_free_entries", "Free entries in the spill table."),
-    field("shelved_record_reads", Number(|it| it.status.shelving.record_reads))
+    field("shelved_record_reads", Number(|it| it.status.key_spill.record_reads))
         .counter("evenkeel_spill_record_reads_total", "Disk reads that reloaded individual spilled keys."),
-    field("shelved_strangers", Number(|it| it.status.shelving.strangers))
+    field("shelved_strangers", Number(|it| it.status.key_spill.false_positives))
         .counter("evenkeel_spill_false_positives_total", "Reloaded keys that were not the requested key."),
-    field("shelved_bucket_reads", Number(|it| it.status.shelving.bucket_reads))
+    field("shelved_bucket_reads", Number(|it| it.status.key_spill.bucket_reads))
         .counter("evenkeel_spill_bucket_reads_total", "Reloads of all spilled keys in one part of the index."),
-    field("shelved_stalls", Number(|it| it.status.shelving.stalls))
+    field("shelved_stalls", Number(|it| it.status.key_spill.stalls))
         .counter("evenkeel_spill_stalls_total", "Times that a committed write had to wait for a spilled key."),
     field("flushes", Number(|it| it.status.flushes))
         .counter("evenkeel_fsyncs_total", "Disk flushes of the log."),
@@ -62,7 +62,7 @@ pub(super) const LOG: &[Figure] = &[
         .counter("evenkeel_log_stored_bytes_total", "Payload bytes appended to the log, after compression."),
     field("log_compressed", Number(|it| it.status.log_compressed))
         .counter("evenkeel_log_compressed_payloads_total", "Payloads stored compressed."),
-    field("log_compressed_in_vain", Number(|it| it.status.log_compressed_in_vain))
+    field("log_compressed_in_vain", Number(|it| it.status.log_incompressible))
         .counter("evenkeel_log_incompressible_payloads_total", "Payloads that were found incompressible."),
     field("log_encrypted", Number(|it| (!it.status.log_encryption_key.is_empty()).into()))
         .gauge("evenkeel_log_encrypted", "1 if the data directory is encrypted."),
@@ -88,11 +88,11 @@ pub(super) const SCRUB: &[Figure] = &[
     field("scrub_answered", Number(|it| it.status.scrub.answered)),
     field("scrub_damaged", Number(|it| it.status.scrub.damaged))
         .counter("evenkeel_scrub_corrupt_values_total", "Corrupt values that scrubbing found."),
-    field("scrub_mended", Number(|it| it.status.scrub.mended))
+    field("scrub_mended", Number(|it| it.status.scrub.repaired))
         .counter("evenkeel_scrub_repaired_values_total", "Corrupt values that were repaired."),
     field("scrub_left", Number(|it| it.status.scrub.left))
         .gauge("evenkeel_scrub_unrepaired_values", "Corrupt values that no replica has supplied yet."),
-    field("scrub_detours", Number(|it| it.status.scrub.detours))
+    field("scrub_detours", Number(|it| it.status.scrub.repair_checkpoints))
         .counter("evenkeel_scrub_checkpoints_total", "Checkpoints taken so that recovery skips a corrupt range."),
 ];
 
@@ -112,7 +112,7 @@ pub(super) const CACHE_DISK: &[Figure] = &[
         .gauge("evenkeel_cache_disk_memory_bytes", "Memory used for the disk tier's index, admission history and write buffers."),
     field("cache_disk_hits", Optional(|it| Some(it.status.cache_disk?.hits)))
         .counter("evenkeel_cache_disk_hits_total", "Values found in the disk tier."),
-    field("cache_disk_strangers", Optional(|it| Some(it.status.cache_disk?.strangers)))
+    field("cache_disk_strangers", Optional(|it| Some(it.status.cache_disk?.false_positives)))
         .counter("evenkeel_cache_disk_false_positives_total", "Reads of the disk tier that found another key's value, or one that was just removed."),
     field("cache_disk_damaged", Optional(|it| Some(it.status.cache_disk?.damaged)))
         .counter("evenkeel_cache_disk_corrupt_reads_total", "Reads of the disk tier that found corruption and became misses."),

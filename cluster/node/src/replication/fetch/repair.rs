@@ -67,7 +67,7 @@ impl ValueFetcher {
             return PeerValue::Inconclusive;
         }
 
-        let Lost { slot, version, home: pointer, .. } = &lost;
+        let Lost { slot, version, pointer, .. } = &lost;
         let key = &lost.key;
         let current = match self.storage.store_of(number).peek_unspilled(*slot, key) {
             Some(found) if found.version == *version => match found.value {
@@ -123,7 +123,7 @@ impl ValueFetcher {
             }
             _ => None,
         };
-        let (location, index) = lost.home;
+        let (location, index) = lost.pointer;
         let (value, outcome) = match self.storage.read_value(location, index).await {
             Some(value) => (Some(value), RepairOutcome::Intact),
             None if self.is_unreferenced(number, lost) => return RepairOutcome::Intact,
@@ -206,7 +206,7 @@ impl ValueFetcher {
 
     /// Whether the index no longer has this location for this key.
     fn is_unreferenced(&self, number: u32, lost: &Lost) -> bool {
-        !self.storage.store_of(number).refers_to(lost.slot, &lost.key, lost.home)
+        !self.storage.store_of(number).refers_to(lost.slot, &lost.key, lost.pointer)
     }
 
     fn observe_corruption(&self, number: u32) {
@@ -266,9 +266,9 @@ impl ValueFetcher {
         }
         let mut engine = self.storage.engine_mut();
         let mut store = self.storage.store_of_mut(number);
-        store.reload(lost.slot, &lost.key, value.len(), lost.version, lost.home);
+        store.reload(lost.slot, &lost.key, value.len(), lost.version, lost.pointer);
         let entry = (&lost.key[..], value);
-        compaction::copy_to_cold(&mut engine, &mut store, number, lost.slot, entry, lost.home)?;
+        compaction::copy_to_cold(&mut engine, &mut store, number, lost.slot, entry, lost.pointer)?;
         self.storage.note_relocation();
         Ok(())
     }

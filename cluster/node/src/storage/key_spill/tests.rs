@@ -240,7 +240,7 @@ fn every_durable_keyspace_spills_its_keys_and_finds_them() {
             let spill = async || {
                 checkpoint(&node).await;
                 node.spill.spill_all();
-                assert!(45 <= node.status().shelving.keys, "{mode}");
+                assert!(45 <= node.status().key_spill.keys, "{mode}");
             };
             let mut cases = vec![
                 ("SET k10 new", Reply::OK),

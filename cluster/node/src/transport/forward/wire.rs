@@ -212,7 +212,7 @@ pub(crate) fn decode_request(forward: Forward) -> Option<Request> {
 
     Some(Request {
         request_id,
-        is_retry: forward.is_copy,
+        is_retry: forward.is_retry,
         quiet_ms,
         is_batch,
         is_run,

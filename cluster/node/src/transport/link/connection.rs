@@ -253,10 +253,7 @@ async fn write_link(
 ) -> std::io::Result<()> {
     let mut bytes = BytesMut::new();
     let bootstrap_tokens = peers.bootstrap_tokens.borrow().clone();
-    encode(
-        &Frame::Hello(Hello { birthmarks: bootstrap_tokens, ..peers.hello(&link.name) }),
-        &mut bytes,
-    );
+    encode(&Frame::Hello(Hello { bootstrap_tokens, ..peers.hello(&link.name) }), &mut bytes);
 
     if !link.is_on_demand() {
         encode(&peers.map_reply(), &mut bytes);
@@ -370,8 +367,8 @@ fn encode_messages(
 
 fn fill_probes(peers: &Peers, link: &Link, bytes: &mut BytesMut) {
     link.clock_probe.borrow_mut().encode_due(peers.map_epoch.get(), bytes);
-    if let Some(hears_nothing) = link.take_due_hello() {
-        encode(&Frame::Hello(Hello { hears_nothing, ..peers.hello(&link.name) }), bytes);
+    if let Some(receives_nothing) = link.take_due_hello() {
+        encode(&Frame::Hello(Hello { receives_nothing, ..peers.hello(&link.name) }), bytes);
     }
     let mut frames = link.membership_frames.borrow_mut();
     bytes.extend_from_slice(&frames);

@@ -3,7 +3,7 @@
 //!
 //! Such a link is first dialled when it has a frame to send. Silence says nothing about its peer,
 //! so a node answers every frame, with a `Hello` if it has nothing else to send. A `Hello` is
-//! answered only if it has `hears_nothing` set.
+//! answered only if it has `receives_nothing` set.
 //!
 //! **Invariant.** A link that waits for an answer keeps asking, so a peer that has returned becomes
 //! responsive even though no caller sends to it.

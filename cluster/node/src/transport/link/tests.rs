@@ -175,9 +175,9 @@ fn an_inbound_connection_restarts_a_pending_dial() {
 fn a_peer_that_receives_nothing_gets_a_new_connection() {
     runtime::block_on(async {
         let (peers, link) = peers_with_one_link();
-        let stays_connected = |hears_nothing| {
+        let stays_connected = |receives_nothing| {
             let name = "other".to_owned();
-            peers.on_hello(&Hello { node: 2, name, hears_nothing, ..Hello::default() });
+            peers.on_hello(&Hello { node: 2, name, receives_nothing, ..Hello::default() });
             link.check_connected().is_ok()
         };
         link.connected.set(true);

@@ -202,7 +202,7 @@ impl KvModel {
         let engine = &mut self.engine;
         let store = &mut self.store;
         let entry = (&lost.key[..], &value[..]);
-        compaction::copy_to_cold(engine, store, number as u32, lost.slot, entry, lost.home)
+        compaction::copy_to_cold(engine, store, number as u32, lost.slot, entry, lost.pointer)
             .map(drop)
             .map_err(|error| error.to_string())
     }

@@ -104,7 +104,7 @@ fn forward_samples() -> Vec<Message> {
         Message::ForwardReply(ForwardReply {
             id: 8,
             outcome: Some(outcome),
-            may_still_come: true,
+            retry_may_differ: true,
             is_late: true,
         })
     });
@@ -131,7 +131,7 @@ fn forward_samples() -> Vec<Message> {
         progress: true,
         flush_upto: Some(0),
         range_of: vec![3, 70_000],
-        is_copy: true,
+        is_retry: true,
         flush_from: Some(0),
     }))];
     samples.extend(replies);
@@ -179,8 +179,8 @@ fn others() -> Vec<Message> {
             to: "two".into(),
             peer_address: "h:1".into(),
             age_us: 4,
-            hears_nothing: true,
-            birthmarks: vec![KnownMember { name: "one".into(), replica: 5 }],
+            receives_nothing: true,
+            bootstrap_tokens: vec![KnownMember { name: "one".into(), replica: 5 }],
             durable: 6,
         }),
         Message::MapRequest(MapRequest { epoch: 3 }),
@@ -198,7 +198,7 @@ fn others() -> Vec<Message> {
             placement: BYTES,
             refused: "no".into(),
             leader: Some(1),
-            met: vec![KnownMember { name: "one".into(), replica: 1 }],
+            known_members: vec![KnownMember { name: "one".into(), replica: 1 }],
         }),
         Message::StatusRequest(StatusRequest { id: 1 }),
         Message::StatusReply(StatusReply {
