@@ -19,6 +19,7 @@ use evenkeel_node::api::{
 };
 use evenkeel_node::command::{Invocation, Statement};
 use evenkeel_runtime::sleep;
+use evenkeel_wire::number::parse_integer;
 use evenkeel_wire::reply::{Reply, write_bulk};
 
 pub(crate) const SLOW: Duration = Duration::from_millis(20);
@@ -53,7 +54,8 @@ impl Fake {
                 put(key, Bytes::copy_from_slice(value));
                 Reply::OK
             }
-            ("incr", [key]) => {
+            ("incr" | "incrby", [key, rest @ ..]) => {
+                let delta = rest.first().map_or(1, |it| parse_integer(it).unwrap());
                 let old = data.get(*key).map_or(Some(0), |(value, _)| {
                     std::str::from_utf8(value).ok()?.parse::<i64>().ok()
                 });
@@ -61,9 +63,9 @@ impl Fake {
                     return Reply::error("ERR value is not an integer or out of range");
                 };
                 self.version.set(self.version.get() + 1);
-                let value = Bytes::from((old + 1).to_string());
+                let value = Bytes::from((old + delta).to_string());
                 data.insert(Bytes::copy_from_slice(key), (value, self.version.get()));
-                Reply::Integer(old + 1)
+                Reply::Integer(old + delta)
             }
             ("del", keys) => {
                 let removed = keys.iter().filter(|key| data.remove(**key).is_some()).count();

@@ -80,7 +80,7 @@ fn a_missing_knob_gets_its_default() {
 fn an_invalid_file_gets_a_specific_error() {
     assert!(Repro::parse("seed 3").is_err());
     assert!(Repro::parse("{\"format\": 99}").unwrap_err().contains("format 99"));
-    assert!(Repro::parse("{\"format\": 2, \"plan\": {}}").unwrap_err().contains("`plan`"));
+    assert!(Repro::parse("{\"format\": 3, \"plan\": {}}").unwrap_err().contains("`plan`"));
 }
 
 #[test]

@@ -44,7 +44,7 @@ fn a_repro_file_replays_event_by_event() {
     assert_eq!(value(&first, "hash"), value(&again, "hash"), "{again}");
     assert!(again.contains("the same events as at"), "{again}");
     assert!(again.contains(&format!("cargo sim replay {path}")), "{again}");
-    std::fs::write(path, "{\"format\": 2}").unwrap();
+    std::fs::write(path, "{\"format\": 3}").unwrap();
     let (is_ok, text) = sim(&["replay", path]);
     assert!(!is_ok && text.contains("`plan`"), "{text}");
 }
