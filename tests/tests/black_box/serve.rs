@@ -55,11 +55,11 @@ fn a_node_notifies_its_service_manager_and_stops_on_sigterm() {
     let mut node = serve(&temp, port, &[("NOTIFY_SOCKET", socket.to_str().unwrap())]);
     let mut message = [0; 100];
     let size = manager.recv(&mut message).unwrap();
-    assert_eq!(&message[..size], b"READY=1");
+    assert_eq!(&message[..size], b"READY=1\n");
     wait_until_serving(port);
     signal(node.id(), "TERM");
     let size = manager.recv(&mut message).unwrap();
-    assert_eq!(&message[..size], b"STOPPING=1");
+    assert_eq!(&message[..size], b"STOPPING=1\n");
     assert_eq!(node.wait().unwrap().code(), Some(0));
 }
 

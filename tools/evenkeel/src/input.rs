@@ -110,24 +110,10 @@ pub(crate) fn open_regular(path: &Path) -> io::Result<File> {
     }
 }
 
-/// Decodes a text file in UTF-8 or UTF-16, with or without a byte order mark. Invalid sequences
-/// become U+FFFD, so that a comment in a legacy code page does not make the file unreadable.
+/// Decodes a text file in UTF-8, or in UTF-16 with a byte order mark. Invalid sequences become
+/// U+FFFD, so that a comment in a legacy code page does not make the file unreadable.
 pub(crate) fn decode(bytes: &[u8]) -> String {
-    let utf16 = |unit: fn([u8; 2]) -> u16| {
-        let (pairs, rest) = bytes.as_chunks();
-        let units = pairs.iter().copied().map(unit).chain(rest.iter().map(|_| 0xfffd));
-        // ASCII text fits without reallocation, which would leave copies of a root key in memory.
-        let mut text = String::with_capacity(bytes.len());
-        text.extend(
-            char::decode_utf16(units).map(|unit| unit.unwrap_or(char::REPLACEMENT_CHARACTER)),
-        );
-        text
-    };
-    let mut text = match bytes {
-        [0xff, 0xfe, ..] | [1..=0x7f, 0, ..] => utf16(u16::from_le_bytes),
-        [0xfe, 0xff, ..] | [0, 1..=0x7f, ..] => utf16(|pair| u16::from_le_bytes(pair).swap_bytes()),
-        _ => String::from_utf8_lossy(bytes).into_owned(),
-    };
+    let mut text = encoding_rs::UTF_8.decode(bytes).0.into_owned();
     // Concatenated files have a byte order mark in the middle, and DOS tools append Ctrl-Z.
     text.retain(|letter| !matches!(letter, '\u{feff}' | '\u{1a}'));
     text

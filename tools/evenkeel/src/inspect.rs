@@ -16,6 +16,7 @@ use evenkeel_engine::{EngineError, Identity, RecordKind};
 use crate::arguments::InspectArguments;
 use crate::failure::{Exit, Failure};
 use crate::output::write_out;
+use crate::output::write_table;
 
 /// Buffered chunk and record lines are written out when they reach this many bytes.
 const DETAILS_SIZE_MAX: usize = 64 * 1024;
@@ -229,47 +230,53 @@ impl Summary {
         }
         lines.extend(self.damage.iter().map(|damage| format!("damage       {damage}")));
         lines.push(String::new());
-        lines.push(self.segment_table());
-        lines.push(self.stream_table());
-        lines.join("\n")
+
+        let mut text = lines.join("\n") + "\n";
+        write_table(&mut text, &self.segment_rows());
+        text.push('\n');
+        write_table(&mut text, &self.stream_rows());
+        text
     }
 
-    fn segment_table(&self) -> String {
-        let mut table = String::from(" segment     size  chunks   records  unused  sequences\n");
-        for (number, segment) in &self.segments {
-            let Segment { size, chunks, records, unused, sequences } = segment;
-            let size = mib(*size);
-            let unused = mib(*unused);
-            let sequences = format_range(*sequences);
-            writeln!(
-                table,
-                "{number:>8}  {size:>7}  {chunks:>6}  {records:>8}  {unused:>6}  {sequences}"
-            )
-            .expect("writing to a String cannot fail");
-        }
-        table
+    fn segment_rows(&self) -> Vec<[String; 6]> {
+        let heading = ["segment", "size", "chunks", "records", "unused", "sequences"];
+        let rows = self.segments.iter().map(|(number, segment)| {
+            [
+                number.to_string(),
+                mib(segment.size),
+                segment.chunks.to_string(),
+                segment.records.to_string(),
+                mib(segment.unused),
+                format_range(segment.sequences),
+            ]
+        });
+        [heading.map(String::from)].into_iter().chain(rows).collect()
     }
 
-    fn stream_table(&self) -> String {
-        let width =
-            self.streams.keys().map(|number| stream_name(*number).len()).fold(10, usize::max);
-        let mut table = format!(
-            "{:<width$} entries  states   items     payload  as stored  committed  log indexes\n",
-            "group"
-        );
-        for (number, stream) in &self.streams {
-            let Stream { entries, states, items, payload_bytes, plain_bytes, positions, commit } =
-                stream;
-            let name = stream_name(*number);
-            let indexes = format_range(*positions);
-            writeln!(
-                table,
-                "{name:<width$}{entries:>8}  {states:>6}  {items:>6}  {plain_bytes:>10}  \
-                 {payload_bytes:>9}  {commit:>9}  {indexes}"
-            )
-            .expect("writing to a String cannot fail");
-        }
-        table
+    fn stream_rows(&self) -> Vec<[String; 8]> {
+        let heading = [
+            "group",
+            "entries",
+            "states",
+            "items",
+            "payload",
+            "as stored",
+            "committed",
+            "log indexes",
+        ];
+        let rows = self.streams.iter().map(|(number, stream)| {
+            [
+                stream_name(*number),
+                stream.entries.to_string(),
+                stream.states.to_string(),
+                stream.items.to_string(),
+                stream.plain_bytes.to_string(),
+                stream.payload_bytes.to_string(),
+                stream.commit.to_string(),
+                format_range(stream.positions),
+            ]
+        });
+        [heading.map(String::from)].into_iter().chain(rows).collect()
     }
 }
 

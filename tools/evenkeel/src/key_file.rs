@@ -8,6 +8,10 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::Path;
 
+use base64::Engine;
+use base64::engine::general_purpose::{
+    GeneralPurpose, STANDARD_PAD_INDIFFERENT, URL_SAFE_PAD_INDIFFERENT,
+};
 use evenkeel_engine::keys::{Encryption, KEY_SIZE, RootKey, Seed};
 use evenkeel_runtime::random_u64;
 use zeroize::Zeroizing;
@@ -85,15 +89,13 @@ pub(crate) fn create(path: &Path, key: &[u8; KEY_SIZE]) -> Result<RootKey, Failu
             _ => failure,
         }
     };
-    let mut text = Zeroizing::new(Vec::with_capacity(2 * KEY_SIZE + 1));
-    for byte in key {
-        text.extend([byte >> 4, byte & 15].map(|digit| b"0123456789abcdef"[usize::from(digit)]));
-    }
-    text.push(b'\n');
+    let mut text = Zeroizing::new([b'\n'; 2 * KEY_SIZE + 1]);
+    hex::encode_to_slice(key, &mut text[..2 * KEY_SIZE]).expect("each byte takes two digits");
+
     let mut options = OpenOptions::new();
     let mut file =
         options.write(true).create_new(true).mode(0o600).open(path).map_err(to_failure)?;
-    file.write_all(&text).and_then(|()| file.sync_all()).map_err(to_failure)?;
+    file.write_all(&*text).and_then(|()| file.sync_all()).map_err(to_failure)?;
     let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
     let parent = File::open(parent.unwrap_or(Path::new("."))).map_err(to_failure)?;
     parent.sync_all().map_err(to_failure)?;
@@ -104,11 +106,14 @@ fn parse(text: &[u8]) -> Result<Zeroizing<[u8; KEY_SIZE]>, String> {
     if FILE_SIZE_MAX < text.len() {
         return Err(format!("it is larger than {FILE_SIZE_MAX} bytes"));
     }
-    let text = Zeroizing::new(input::decode(text));
+
+    // Stored keys may be in UTF-16 without a byte order mark.
+    let mut text = Zeroizing::new(input::decode(text));
+    text.retain(|letter| letter != '\0');
     let text = text.as_bytes().trim_ascii();
     let mut key = Zeroizing::new([0; KEY_SIZE]);
     let is_valid = match text.len() {
-        64 => read_hex(text, &mut key),
+        64 => hex::decode_to_slice(text, &mut *key).is_ok(),
         43 | 44 => read_base64(text, &mut key),
         size => return Err(format!("it has {size} characters, not 64 or 44")),
     };
@@ -121,44 +126,10 @@ fn parse(text: &[u8]) -> Result<Zeroizing<[u8; KEY_SIZE]>, String> {
     Ok(key)
 }
 
-fn read_hex(text: &[u8], key: &mut [u8; KEY_SIZE]) -> bool {
-    let digit = |byte: u8| char::from(byte).to_digit(16);
-    for (byte, pair) in key.iter_mut().zip(text.as_chunks::<2>().0) {
-        let (Some(high), Some(low)) = (digit(pair[0]), digit(pair[1])) else { return false };
-        *byte = (high << 4 | low) as u8;
-    }
-    true
-}
-
-/// Decodes RFC 4648 base64 in either alphabet, with or without padding. The 43 digits encode 32
-/// bytes and two zero bits.
+/// Decodes base64 in either alphabet, with or without padding.
 fn read_base64(text: &[u8], key: &mut [u8; KEY_SIZE]) -> bool {
-    let digits = match text.strip_suffix(b"=") {
-        Some(digits) if digits.len() == 43 => digits,
-        None if text.len() == 43 => text,
-        _ => return false,
-    };
-    let mut bits = 0_u32;
-    let mut count = 0;
-    let mut size = 0;
-    for &digit in digits {
-        let value = match digit {
-            b'A'..=b'Z' => digit - b'A',
-            b'a'..=b'z' => digit - b'a' + 26,
-            b'0'..=b'9' => digit - b'0' + 52,
-            b'+' | b'-' => 62,
-            b'/' | b'_' => 63,
-            _ => return false,
-        };
-        bits = (bits << 6 | u32::from(value)) & 0xffff;
-        count += 6;
-        if 8 <= count {
-            count -= 8;
-            key[size] = (bits >> count) as u8;
-            size += 1;
-        }
-    }
-    size == KEY_SIZE && bits & 3 == 0
+    let decodes = |engine: &GeneralPurpose| engine.decode_slice(text, key) == Ok(KEY_SIZE);
+    [STANDARD_PAD_INDIFFERENT, URL_SAFE_PAD_INDIFFERENT].iter().any(decodes)
 }
 
 /// Loads the root key from `file` and returns the engine's encryption settings.

@@ -1,11 +1,11 @@
 //! Writes a command's result to standard output, and notices to standard error.
 
 use std::borrow::Borrow;
-use std::fmt::Write as _;
 use std::io::Write;
 
 use clap::ValueEnum;
 use serde::Serialize;
+use tabwriter::TabWriter;
 
 use crate::failure::{Exit, Failure};
 
@@ -34,18 +34,20 @@ pub(crate) fn format_result(output: Output, document: &impl Serialize, text: &st
     }
 }
 
-/// Appends `rows` as a table in which each column is as wide as its widest cell. An empty column is left out.
+/// Appends `rows` as a table with aligned columns. An empty column is left out.
 pub(crate) fn write_table<const COLUMNS: usize>(text: &mut String, rows: &[[String; COLUMNS]]) {
-    let width = |column: usize| rows.iter().map(|row| row[column].len()).max().unwrap_or_default();
-    let widths: Vec<usize> = (0..COLUMNS).map(width).collect();
+    let is_used = |column: &usize| rows.iter().any(|row| !row[*column].is_empty());
+    let columns = Vec::from_iter((0..COLUMNS).filter(is_used));
+
+    let mut table = TabWriter::new(Vec::new()).minwidth(0);
     for row in rows {
-        let mut line = String::new();
-        for (cell, &width) in row.iter().zip(&widths).filter(|(_, width)| **width != 0) {
-            write!(line, "{cell:width$}  ").expect("writing to a String cannot fail");
-        }
-        text.push_str(line.trim_end());
-        text.push('\n');
+        // A tab or a line break in a cell would start another one.
+        let cells = columns.iter().map(|column| row[*column].replace(['\t', '\n'], " "));
+        writeln!(table, "{}", Vec::from_iter(cells).join("\t")).expect("memory takes any write");
     }
+
+    let table = table.into_inner().expect("memory takes any write");
+    text.extend(String::from_utf8_lossy(&table).lines().flat_map(|line| [line.trim_end(), "\n"]));
 }
 
 /// Prints a diagnostic message to stderr.

@@ -128,15 +128,14 @@ fn print_context(keyspace: KeyspaceId, key: &[u8], versions: &VersionSet) -> Str
     let mut bytes = versions.latest().map_or(0, |it| it.timestamp.0).to_le_bytes().to_vec();
     bytes.extend(Replaced::of(versions).encode());
     bytes.extend(checksum(keyspace, key, &bytes));
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(bytes)
 }
 
 fn parse_context(keyspace: KeyspaceId, key: &[u8], text: &[u8]) -> Option<(u64, Replaced)> {
     if text == EMPTY_CONTEXT {
         return Some((0, Replaced::default()));
     }
-    let byte = |pair: &[u8]| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok();
-    let bytes: Vec<u8> = text.chunks(2).map(byte).collect::<Option<_>>()?;
+    let bytes = hex::decode(text).ok()?;
     let (mut body, found) = bytes.split_last_chunk::<8>()?;
     (*found == checksum(keyspace, key, body)).then_some(())?;
     let after = body.try_get_u64_le().ok()?;

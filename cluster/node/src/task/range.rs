@@ -140,11 +140,10 @@ pub(crate) fn decode_covered(reply: Reply) -> Option<(Boundary, Reply)> {
 /// Builds the reply that the keys from `end` on have left a range for good. No copy of a write that
 /// gets it has been or will be applied there.
 pub(crate) fn moved_on(end: &[u8]) -> Reply {
-    ErrorKind::RangeMoved.reply(String::from_iter(end.iter().map(|byte| format!("{byte:02x}"))))
+    ErrorKind::RangeMoved.reply(hex::encode(end))
 }
 
 pub(crate) fn decode_moved_on(reply: &Reply) -> Option<Bytes> {
     let Reply::Error(text) = reply else { return None };
-    let pairs = text.strip_prefix(ErrorKind::RangeMoved.prefix())?.as_bytes().chunks(2);
-    pairs.map(|pair| u8::from_str_radix(str::from_utf8(pair).ok()?, 16).ok()).collect()
+    hex::decode(text.strip_prefix(ErrorKind::RangeMoved.prefix())?).ok().map(Bytes::from)
 }

@@ -1,7 +1,5 @@
 //! Sends operations as REST requests, with hyper's HTTP/1.1 client.
 
-use std::fmt::Write;
-
 use bytes::Bytes;
 use evenkeel_runtime::net::TcpStream;
 use evenkeel_runtime::spawn;
@@ -10,6 +8,7 @@ use http::{Method, Request};
 use http_body_util::{BodyExt, Full};
 use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper_util::rt::TokioIo;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
 
 use super::session::{Condition, Error, Operation, Page, Response, Results, Target};
@@ -169,12 +168,6 @@ fn error_of(status: i32, problem: &Value) -> Error {
 }
 
 fn percent_encode(text: &str) -> String {
-    let mut encoded = String::with_capacity(text.len());
-    for byte in text.bytes() {
-        match byte.is_ascii_alphanumeric() || b"-_".contains(&byte) {
-            true => encoded.push(char::from(byte)),
-            false => write!(encoded, "%{byte:02X}").expect("writing to a string succeeds"),
-        }
-    }
-    encoded
+    const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_');
+    utf8_percent_encode(text, RESERVED).to_string()
 }

@@ -64,11 +64,10 @@ fn only_a_leading_tilde_is_expanded() {
 #[test]
 fn every_unicode_encoding_of_windows_editors_is_decoded() {
     let text = "dir: données\r\n";
-    for saved in [text.to_owned(), format!("\u{feff}{text}")] {
-        let little: Vec<u8> = saved.encode_utf16().flat_map(u16::to_le_bytes).collect();
-        let big: Vec<u8> = little.chunks(2).flat_map(|pair| [pair[1], pair[0]]).collect();
-        for bytes in [saved.as_bytes(), &little, &big] {
-            assert_eq!(decode(bytes), text);
-        }
+    let marked = format!("\u{feff}{text}");
+    let little: Vec<u8> = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    let big: Vec<u8> = little.chunks(2).flat_map(|pair| [pair[1], pair[0]]).collect();
+    for bytes in [text.as_bytes(), marked.as_bytes(), &little, &big] {
+        assert_eq!(decode(bytes), text);
     }
 }

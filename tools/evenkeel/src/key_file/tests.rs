@@ -87,7 +87,7 @@ fn a_new_key_file_is_private_and_never_overwritten() {
 fn a_key_saved_by_a_windows_editor_is_read() {
     let text = format!("\u{feff}{HEX}\r\n");
     let utf16: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
-    for saved in [text.as_bytes(), &utf16] {
+    for saved in [text.as_bytes(), &utf16, &utf16[2..]] {
         assert_eq!(parse(saved).unwrap(), parse(HEX.as_bytes()).unwrap());
     }
 }

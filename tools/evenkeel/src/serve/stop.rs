@@ -1,12 +1,10 @@
 //! Decides when and how the members of a server stop, and tells the service manager.
 
-use std::os::linux::net::SocketAddrExt;
-use std::os::unix::ffi::OsStrExt;
-use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::Duration;
 
 use evenkeel_node::node::Node;
 use evenkeel_runtime::{Either, either, next_tick, process, sleep};
+use sd_notify::NotifyState;
 use tracing::{info, warn};
 
 use super::blocking::on_thread;
@@ -125,17 +123,7 @@ async fn wait_for_stdin_eof(stdin_ends: bool) {
 /// Sends a state notification to systemd (`Type=notify`) if `NOTIFY_SOCKET` is set. See
 /// sd_notify(3).
 pub(super) fn notify(state: &str) {
-    let Some(path) = std::env::var_os("NOTIFY_SOCKET") else { return };
-    let sent = UnixDatagram::unbound().and_then(|socket| {
-        let name = path.as_bytes();
-        match name.strip_prefix(b"@") {
-            Some(name) => {
-                socket.send_to_addr(state.as_bytes(), &SocketAddr::from_abstract_name(name)?)
-            }
-            None => socket.send_to(state.as_bytes(), &path),
-        }
-    });
-    if let Err(error) = sent {
+    if let Err(error) = sd_notify::notify(&[NotifyState::Custom(state)]) {
         warn!(%error, "cannot notify the service manager: {state}");
     }
 }

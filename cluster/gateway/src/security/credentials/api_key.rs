@@ -29,7 +29,7 @@ pub struct KeyHash([u8; digest::SHA256_OUTPUT_LEN]);
 pub fn generate_key() -> String {
     let mut bytes = [0; ID_SIZE + SECRET_SIZE];
     rand::fill(&mut bytes).expect("the library aborts if it has no entropy");
-    format!("{PREFIX}{}_{}", hex(&bytes[..ID_SIZE]), hex(&bytes[ID_SIZE..]))
+    format!("{PREFIX}{}_{}", hex::encode(&bytes[..ID_SIZE]), hex::encode(&bytes[ID_SIZE..]))
 }
 
 /// Returns the id of an API key, which is not secret, or `None` if `key` does not start like one.
@@ -87,19 +87,14 @@ impl TryFrom<String> for KeyHash {
 
     fn try_from(text: String) -> Result<KeyHash, &'static str> {
         let digits = text.strip_prefix(HASH_PREFIX).unwrap_or_default();
-        let byte = |pair: &[u8]| {
-            let digit = |index: usize| char::from(*pair.get(index)?).to_digit(16);
-            Some((digit(0)? << 4 | digit(1)?) as u8)
-        };
-        let bytes: Option<Vec<u8>> = digits.as_bytes().chunks(2).map(byte).collect();
-        let hash = bytes.and_then(|bytes| bytes.try_into().ok());
+        let hash = hex::FromHex::from_hex(digits).ok();
         hash.map(KeyHash).ok_or("a hash must be `sha256:` followed by 64 hexadecimal digits")
     }
 }
 
 impl From<KeyHash> for String {
     fn from(hash: KeyHash) -> String {
-        format!("{HASH_PREFIX}{}", hex(&hash.0))
+        format!("{HASH_PREFIX}{}", hex::encode(hash.0))
     }
 }
 
@@ -108,8 +103,4 @@ impl fmt::Debug for KeyHash {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str("KeyHash(..)")
     }
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
