@@ -53,7 +53,7 @@ fn mget_values_are_merged_in_key_order() {
 fn counts_add_up() {
     let replies = || vec![Reply::Integer(2), Reply::Integer(1)];
     for (line, name) in
-        [("del", "DEL"), ("UNLINK", "DEL"), ("exists", "EXISTS"), ("touch", "TOUCH")]
+        [("del", "DEL"), ("UNLINK", "UNLINK"), ("exists", "EXISTS"), ("touch", "TOUCH")]
     {
         let parts = [(2, format!("{name} a2 c2")), (1, format!("{name} b1"))];
         let parts: Vec<(u32, &str)> =
