@@ -182,10 +182,14 @@ impl PaxosKeyspaces {
     /// Returns whether all dropped keyspaces are closed afterwards.
     fn close_dropped(&self) -> bool {
         let is_dropped = |id: KeyspaceId| self.placement.map().catalog().get(id).is_none();
-        let is_busy = |shards: &Shards| {
-            self.storage.is_checkpointing()
-                || shards.groups().any(|number| !self.groups.get(number).is_whole())
+        // A complete copy only waits for a checkpoint, and none covers a dropped keyspace.
+        let is_changing = |number: u32| {
+            let group = self.groups.get(number);
+            !group.is_whole() && group.complete_copy().is_none()
         };
+        let is_busy =
+            |shards: &Shards| self.storage.is_checkpointing() || shards.groups().any(is_changing);
+
         let dropped = self.context.keyspaces().into_iter().filter(|it| is_dropped(it.keyspace));
         let (busy, idle): (Vec<_>, Vec<_>) = dropped.partition(is_busy);
         for shards in idle {

@@ -303,9 +303,12 @@ impl Transfer {
         Ok(())
     }
 
-    /// Fails if the node stops. A checkpoint then ends without effect.
+    /// Fails if the node stops or the keyspace has been dropped. No checkpoint then records the group.
     async fn pause(&self) -> Result<(), Refusal> {
         runtime::sleep(PAUSE).await;
+        if self.receiver.placement.is_dropped(self.number) {
+            return Err("the keyspace has been dropped");
+        }
         if self.receiver.context.is_stopping() { Err(STOPPING) } else { Ok(()) }
     }
 
