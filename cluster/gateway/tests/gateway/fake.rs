@@ -55,7 +55,7 @@ impl Fake {
                 Reply::OK
             }
             ("incr" | "incrby", [key, rest @ ..]) => {
-                let delta = rest.first().map_or(1, |it| parse_integer(it).unwrap());
+                let delta = rest.first().map_or(1, |it| parse_integer(it).expect("an integer"));
                 let old = data.get(*key).map_or(Some(0), |(value, _)| {
                     std::str::from_utf8(value).ok()?.parse::<i64>().ok()
                 });
