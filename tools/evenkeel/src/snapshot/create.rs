@@ -76,6 +76,7 @@ pub(super) fn run(arguments: &CreateArguments) -> Result<(), Failure> {
     };
     let mut contents = output.contents;
     let seconds = output.progress.seconds();
+    drop(output.progress); // Clears its line before the result is printed.
     contents.file = output.target.path().display().to_string();
     contents.file_bytes = output.target.finish()?;
     contents.encryption_key = key.as_ref().map(|key| key.id().to_string());
