@@ -221,11 +221,6 @@ planted_bugs! {
     /// `snapshot`: the final record of a snapshot is appended late, after items of the next
     /// snapshot.
     InboundSnapshotsInterleave => "node/arrivals-interleave",
-    /// `snapshot`: snapshots that were abandoned for lack of space restart without reserving space.
-    SnapshotSpaceNotReserved => "node/arrivals-crowd",
-    /// `snapshot`: a follower that will need a snapshot anyway is first sent the early entries that
-    /// the log still has.
-    LogSentBeforeSnapshot => "node/replayed-in-vain",
     /// `cache`: a read is answered before an earlier read of its connection that waits for the disk
     /// tier.
     CachedReadOvertakes => "node/cached-read-overtakes",

@@ -37,9 +37,7 @@ pub use self::streams::{Ack, Batch};
 use crate::consensus::{Micros, ReplicaId};
 use crate::paxos::timing::Timing;
 use crate::placement::PlacementMap;
-use crate::placement::catalog::{
-    CatalogCommand, Primary, ShardId, VERSION_CACHE, VERSION_ONE_FAILURE,
-};
+use crate::placement::catalog::{CatalogCommand, Primary, ShardId};
 use crate::planted::PlantedBug;
 
 mod contacts;
@@ -222,7 +220,7 @@ impl Replicator {
                 self.resume_followers(now);
             }
             Input::Batch(from, batch) => {
-                self.streams.on_batch(from, batch, self.map.epoch(), self.is_patient(), effects);
+                self.streams.on_batch(from, batch, self.map.epoch(), effects);
             }
             Input::Refill(from, id, epoch) => self.on_refill(from, id, epoch, effects),
             Input::Unexpected(from, id) => {
@@ -349,7 +347,7 @@ impl Replicator {
 
     /// Returns a node that is in contact with both this node and another, if those two are not.
     pub fn relay_to(&self, node: ReplicaId, now: Micros) -> Option<ReplicaId> {
-        self.leases.relay_to(node, now).filter(|_| self.is_upgraded())
+        self.leases.relay_to(node, now)
     }
 
     /// Returns whether this node has a lease, and so is in contact with a majority of the voters.
@@ -367,8 +365,7 @@ impl Replicator {
     /// with its data, or a primary would wait for this node's acknowledgements.
     pub fn is_needed(&self, now: Micros) -> bool {
         let is_up = |node| self.leases.status(node, now).is_available;
-        let has_substitute =
-            self.is_upgraded() && self.map.nodes().iter().any(|node| is_up(node.replica));
+        let has_substitute = self.map.nodes().iter().any(|node| is_up(node.replica));
         // If the primary has failed or is stopping too, this node may have the last copy.
         let is_awaited = |(id, (source, _)): (&ShardId, &(Process, u64))| {
             let is_in_sync = |primary: &Primary| primary.in_sync.contains(self.me.node);
@@ -380,26 +377,16 @@ impl Replicator {
             && (self.primaries.values().any(has_successor) || self.copies.iter().any(is_awaited))
     }
 
-    fn is_upgraded(&self) -> bool {
-        VERSION_CACHE <= self.map.catalog().version()
-    }
-
-    /// Returns whether drivers resend and relay batches, so that a stream outlasts a bad network.
-    fn is_patient(&self) -> bool {
-        VERSION_ONE_FAILURE <= self.map.catalog().version()
-            && !PlantedBug::HealthyReplicaRemoved.is_planted()
-    }
-
     fn close_failed_streams(&mut self, now: Micros, effects: &mut Vec<Effect>) {
         let leases = &self.leases;
-        let failed = if self.is_patient() {
-            if !leases.holds(now) {
-                // This node is the one that is paused or cut off.
-                self.streams.progress_times().for_each(|(_, since)| *since = now);
-            }
-            self.streams.failed(now, leases.patience(), |node| leases.status(node, now).has_failed)
-        } else {
+        if !leases.holds(now) {
+            // This node is the one that is paused or cut off.
+            self.streams.progress_times().for_each(|(_, since)| *since = now);
+        }
+        let failed = if PlantedBug::HealthyReplicaRemoved.is_planted() {
             self.streams.failed(now, leases.failure_timeout(), |node| leases.is_suspect(node, now))
+        } else {
+            self.streams.failed(now, leases.patience(), |node| leases.status(node, now).has_failed)
         };
         failed.into_iter().for_each(|node| self.close_stream(node, effects));
     }
@@ -409,7 +396,7 @@ impl Replicator {
         self.close_failed_streams(now, effects);
         self.resume_followers(now);
         // Without a lease a stream has no timeout, so its unacknowledged batches must not grow.
-        if !self.is_patient() || self.leases.holds(now) {
+        if self.leases.holds(now) {
             self.streams.probe(|node| self.leases.lacks_copies(node));
         }
         self.review(now, effects);
@@ -428,7 +415,6 @@ impl Replicator {
         if self.primary_of(id).is_some_and(|it| from.is(it) && it.epoch == epoch) {
             self.copies.insert(id, (from, epoch));
             effects.push(Effect::Discard(id));
-            // Below `VERSION_CACHE`, a primary refills a replica that is still listed.
             if self.restored.remove(id) || self.leases.lacks_copies(self.me.node) {
                 self.report_copies(!self.primaries_of_missing_copies().is_empty());
             }

@@ -66,8 +66,8 @@ impl Dump {
 
 /// The cluster that is read.
 pub trait Source<E> {
-    /// Takes a snapshot of a shard.
-    async fn begin(&mut self, keyspace: &Keyspace, shard: u16) -> Step<SnapshotBegun, E>;
+    /// Takes a snapshot of the first shard of `default`.
+    async fn begin_first(&mut self) -> Step<SnapshotBegun, E>;
 
     /// See `Node::begin_keyspace_backup`.
     async fn begin_all(&mut self, keyspaces: &[&Keyspace]) -> Step<Vec<SnapshotBegun>, E>;
@@ -106,7 +106,7 @@ pub trait Sink<E> {
 /// Returns the header of the first stream. Only a snapshot has the cluster's id.
 pub async fn read_header<E>(source: &mut impl Source<E>) -> Step<Header, E> {
     let started_ms = clock::wall_ms();
-    let first = source.begin(&default_keyspace(0), 0).await?;
+    let first = source.begin_first().await?;
     source.release(&first).await;
     let SnapshotBegun { cluster, epoch, shard_count, .. } = first;
     let software = concat!("evenkeel ", env!("CARGO_PKG_VERSION")).to_owned();
@@ -262,15 +262,10 @@ impl<R, W> Stream<'_, R, W> {
             return self.copy_by_scan().await;
         }
 
-        // A node of an earlier release opens the snapshots of one keyspace, or of one shard, at a time.
-        if self.waiting.first.is_none() {
-            self.waiting.snapshots = self.source.begin_all(&[self.keyspace]).await?.into();
-        }
-        for shard in 0..self.header.shard_count as u16 {
-            if self.waiting.snapshots.is_empty() {
-                self.waiting.snapshots.push_back(self.source.begin(self.keyspace, shard).await?);
-            }
-            let snapshot = self.waiting.snapshots[0].clone();
+        for _ in 0..self.header.shard_count {
+            let Some(snapshot) = self.waiting.snapshots.front().cloned() else {
+                return Err(Stop::Lost("the node has opened too few snapshots".to_owned()));
+            };
             self.copy_snapshot(&snapshot).await?;
             self.waiting.snapshots.pop_front();
             self.source.release(&snapshot).await;

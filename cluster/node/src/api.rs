@@ -27,7 +27,6 @@ pub use crate::diagnostics::status::{
 };
 pub use crate::request::pipeline::PipelineOrder;
 pub use crate::request::slice::Ticket;
-pub use evenkeel_core::placement::catalog::VERSION_BULK_WORK;
 pub use evenkeel_core::placement::domains::Colocation;
 pub use evenkeel_core::placement::servers;
 pub use evenkeel_core::placement::slots;

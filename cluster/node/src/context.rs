@@ -6,15 +6,12 @@ use std::ops::Range;
 use std::rc::Rc;
 
 use evenkeel_core::consensus::{Micros, ReplicaId};
-use evenkeel_core::placement::catalog::{
-    Boundary, Catalog, KeyspaceEntry, KeyspaceId, Mode, VERSION_COLLECTIONS,
-};
+use evenkeel_core::placement::catalog::{Boundary, Catalog, KeyspaceEntry, KeyspaceId, Mode};
 use evenkeel_core::planted::PlantedBug;
 use evenkeel_core::replica::Algorithm;
 use evenkeel_runtime as runtime;
 
 pub(crate) use self::deadline::{Deadline, Outlook, Timeouts};
-pub(crate) use self::features::Feature;
 pub(crate) use self::majority_clock::{MajorityClock, Offset};
 pub(crate) use self::script_clock::ScriptClock;
 pub(crate) use self::settings::{KeyspaceSettings, SettingsTable, TtlSettings};
@@ -29,7 +26,6 @@ use crate::long_work::LongWork;
 use crate::work_memory::WorkMemory;
 
 mod deadline;
-mod features;
 mod majority_clock;
 mod script_clock;
 mod settings;
@@ -43,6 +39,8 @@ pub(crate) struct NodeContext {
     replica: ReplicaId,
     /// Shutdown has begun: background tasks start no new work.
     stopping: Cell<bool>,
+    /// The node has started with a map below `VERSION_SERVED_MIN`, and runs only the placement group so far.
+    awaits_raise: Cell<bool>,
     /// The log is being closed: nothing may be appended.
     closing: Cell<bool>,
     /// The Paxos keyspaces of the catalog whose groups this node runs.
@@ -82,6 +80,7 @@ impl NodeContext {
             config,
             replica,
             stopping: Cell::default(),
+            awaits_raise: Cell::default(),
             closing: Cell::default(),
             keyspaces: RefCell::default(),
             catalog_group_count: Cell::default(),
@@ -157,25 +156,22 @@ impl NodeContext {
         &self.settings
     }
 
-    /// Returns whether the cluster version allows a feature.
+    /// Returns whether the cluster version allows what `catalog::VERSION_*` stands for.
     #[inline]
-    pub(crate) fn supports(&self, feature: Feature) -> bool {
-        feature.version() <= self.cluster_version.get()
+    pub(crate) fn has_version(&self, version: u32) -> bool {
+        version <= self.cluster_version.get()
     }
 
     /// Returns whether a durable keyspace deletes keys to make room.
     pub(crate) fn evicts(&self, keyspace: KeyspaceId) -> bool {
         let settings = self.settings().of(keyspace);
-        (settings.evicts_from_log() || PlantedBug::RefusingKeyspaceEvicted.is_planted())
-            && self.supports(Feature::Eviction)
+        settings.evicts_from_log() || PlantedBug::RefusingKeyspaceEvicted.is_planted()
     }
 
     /// Returns whether the strings of a keyspace may get chunks.
     pub(crate) fn chunks_strings(&self, keyspace: KeyspaceId) -> bool {
         let is_suited = |it: &OpenKeyspace| it.mode != Mode::MultiMaster && !it.shards.are_ranges();
-        VERSION_COLLECTIONS <= self.cluster_version.get()
-            && (keyspace == DEFAULT_ID
-                || self.keyspaces.borrow().get(&keyspace).is_some_and(is_suited))
+        keyspace == DEFAULT_ID || self.keyspaces.borrow().get(&keyspace).is_some_and(is_suited)
     }
 
     /// Returns whether a pipelined read is ordered only against commands on its own hash slots.
@@ -306,6 +302,20 @@ impl NodeContext {
     /// Returns whether this node runs a group.
     pub(crate) fn has_group(&self, group: u32) -> bool {
         group == PLACEMENT_GROUP || self.shards(keyspace_of(group)).groups().contains(&group)
+    }
+
+    pub(crate) fn awaits_raise(&self) -> bool {
+        self.awaits_raise.get()
+    }
+
+    pub(crate) fn set_awaits_raise(&self, awaits: bool) {
+        self.awaits_raise.set(awaits);
+    }
+
+    /// Returns whether a group takes no ticks and no messages, so that it gets no leader.
+    #[inline]
+    pub(crate) fn is_suspended(&self, group: u32) -> bool {
+        self.awaits_raise() && group != PLACEMENT_GROUP
     }
 
     pub(crate) fn is_stopping(&self) -> bool {

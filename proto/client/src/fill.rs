@@ -107,14 +107,11 @@ async fn get_or_fill<E: From<ClientError>>(
     ]
     .map(|ms| ms.to_string().into_bytes());
     let mut ticket = None::<Vec<u8>>;
-    let mut has_tickets = true;
     for _ in 0..wait.as_millis().div_ceil(BLOCK_MS).max(1) {
         let mut words: Vec<&[u8]> =
             vec![b"GETLEASE", key, &lease, b"REFRESH", &refresh, b"BLOCK", &block];
         words.extend(ticket.iter().flat_map(|ticket| [b"TICKET", &ticket[..]]));
         match &send(&words).await? {
-            // A server before 0.4.0 has no tickets.
-            Reply::Error(_) if ticket.is_some() => (ticket, has_tickets) = (None, false),
             Reply::Error(text) => return Err(ClientError::Server(text.clone()).into()),
             Reply::Array(parts) if let [_, _, Reply::Bulk(token), ..] = &parts[..] => {
                 let result = compute().await;
@@ -130,7 +127,7 @@ async fn get_or_fill<E: From<ClientError>>(
             Reply::Array(parts) if let [_, _, _, Reply::Bulk(next)] = &parts[..] => {
                 ticket = Some(next.to_vec());
             }
-            _ => ticket = has_tickets.then(|| b"0".to_vec()),
+            _ => ticket = Some(b"0".to_vec()),
         }
     }
     compute().await

@@ -179,7 +179,7 @@ impl SnapshotClient {
             .ok_or_else(unexpected_reply)
     }
 
-    /// Like `begin`, for a shard of any Paxos keyspace. Release 0.1.0 rejects this request.
+    /// Like `begin`, for a shard of any Paxos keyspace.
     ///
     /// # Errors
     /// The same as for `begin`.
@@ -195,8 +195,7 @@ impl SnapshotClient {
             .ok_or_else(unexpected_reply)
     }
 
-    /// Takes snapshots of all shards of a keyspace at one instant. Ending the last one ends all. Returns none if the
-    /// cluster is too old for that.
+    /// Takes snapshots of all shards of a keyspace at one instant. Ending the last one ends all.
     ///
     /// # Errors
     /// The same as for `begin`.
@@ -212,27 +211,17 @@ impl SnapshotClient {
         &mut self,
         keyspaces: &[&str],
     ) -> Result<Vec<SnapshotInfo>, ClientError> {
-        // Earlier releases reply with these errors.
-        let is_unknown = |text: &str| {
-            text.starts_with("ERR unknown subcommand") || text.starts_with("ERR the shard: ")
-        };
-        match self.keyspace_command(&[&["SNAPSHOT"], keyspaces, &["ALL"]].concat()).await {
-            Ok(Reply::Array(all)) => {
-                all.iter().map(|it| parse_snapshot_info(it).ok_or_else(unexpected_reply)).collect()
-            }
-            Ok(_) => Err(unexpected_reply()),
-            Err(ClientError::Server(text)) if is_unknown(&text) => Ok(Vec::new()),
-            Err(error) => Err(error),
-        }
+        let reply = self.keyspace_command(&[&["SNAPSHOT"], keyspaces, &["ALL"]].concat()).await?;
+        let Reply::Array(all) = reply else { return Err(unexpected_reply()) };
+        all.iter().map(|it| parse_snapshot_info(it).ok_or_else(unexpected_reply)).collect()
     }
 
-    /// Returns the keyspaces other than the built-in ones, or `None` if the node runs a release
-    /// that has only those.
+    /// Returns the keyspaces other than the built-in ones. The result is never `None`.
     ///
     /// # Errors
     /// The same as for `begin`.
     pub async fn keyspaces(&mut self) -> Result<Option<Vec<Keyspace>>, ClientError> {
-        let Some(all) = self.list().await? else { return Ok(None) };
+        let all = self.list().await?;
         let created = all.iter().filter(|it| field(it, "built_in") != Some(&Reply::Integer(1)));
         let parsed: Option<Vec<Keyspace>> = created.map(parse_keyspace).collect();
         parsed.map(Some).ok_or_else(unexpected_reply)
@@ -244,7 +233,7 @@ impl SnapshotClient {
     /// The same as for `begin`.
     #[doc(hidden)]
     pub async fn altered_built_in(&mut self) -> Result<Vec<Keyspace>, ClientError> {
-        Ok(self.list().await?.iter().flatten().filter_map(parse_altered).collect())
+        Ok(self.list().await?.iter().filter_map(parse_altered).collect())
     }
 
     /// Returns whether the keyspace `default` has a default TTL.
@@ -253,18 +242,14 @@ impl SnapshotClient {
     /// The same as for `begin`.
     #[doc(hidden)]
     pub async fn default_has_ttl(&mut self) -> Result<bool, ClientError> {
-        let all = self.list().await?.unwrap_or_default();
+        let all = self.list().await?;
         Ok(all.iter().filter_map(parse_keyspace).any(|it| it.number == 0 && it.default_ttl_ms != 0))
     }
 
-    async fn list(&mut self) -> Result<Option<Vec<Reply>>, ClientError> {
-        match self.keyspace_command(&["LIST"]).await {
-            Ok(Reply::Array(all)) => Ok(Some(all)),
-            Ok(_) => Err(unexpected_reply()),
-            Err(ClientError::Server(text)) if text.starts_with("ERR unknown subcommand") => {
-                Ok(None)
-            }
-            Err(error) => Err(error),
+    async fn list(&mut self) -> Result<Vec<Reply>, ClientError> {
+        match self.keyspace_command(&["LIST"]).await? {
+            Reply::Array(all) => Ok(all),
+            _ => Err(unexpected_reply()),
         }
     }
 

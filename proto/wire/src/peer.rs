@@ -87,17 +87,17 @@ pub enum Message {
 pub enum AnyMessage {
     /// A frame that every release knows.
     Base(Message),
-    /// A frame of primary-replica replication, which is sent only from cluster version 2 on.
+    /// A frame of primary-replica replication.
     PrimaryReplica(primary_replica::Message),
-    /// A frame of multi-master replication, which is sent only from cluster version 2 on.
+    /// A frame of multi-master replication.
     MultiMaster(multi_master::Message),
-    /// A frame about the state of the members, which is sent only from cluster version 3 on.
+    /// A frame about the state of the members.
     Membership(membership::Message),
     /// Consensus messages with Raft terms.
     Raft(raft::RaftBatch),
     /// Subscriptions, a publication or changes of keys.
     PubSub(Box<pubsub::Frame>),
-    /// The first frame of a relayed connection, which is sent only from cluster version 6 on.
+    /// The first frame of a relayed connection.
     Relay(Box<relay::Relay>),
 }
 

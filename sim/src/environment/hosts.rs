@@ -191,13 +191,10 @@ async fn start_gateway(world: &World, node: &Rc<Node>, index: NodeIndex) -> io::
 }
 
 /// Reports the initial voters to the invariant checker; later voters are observed as they change.
-/// Only the bootstrap placement map contains the initial voters.
 fn report_initial_voters(world: &World, node: &Node) {
-    const BOOTSTRAP_EPOCH: u64 = 1;
-    let (epoch, voters) = node.placement();
-    if epoch == BOOTSTRAP_EPOCH {
-        let mut invariants = world.invariants.borrow_mut();
-        (0..).zip(voters).for_each(|(group, voters)| invariants.set_initial_voters(group, voters));
+    let mut invariants = world.invariants.borrow_mut();
+    for (group, voters) in (0..).zip(node.first_voters()) {
+        invariants.set_initial_voters(group, voters);
     }
 }
 

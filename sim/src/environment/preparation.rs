@@ -12,9 +12,6 @@ use crate::workloads::keyspaces::probe::Probe;
 
 /// Call before the nodes start.
 pub(crate) fn imitate_earlier_release(world: &World) {
-    if world.plan.knobs.setting(Setting::LiveCopies) == Some(0) {
-        evenkeel_node::observe::disable_live_copies();
-    }
     if let Some(version) = world.plan.knobs.setting(Setting::ClusterVersion) {
         evenkeel_node::observe::set_initial_version(version as u32);
     }

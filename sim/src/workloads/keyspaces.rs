@@ -21,7 +21,7 @@ use crate::checkers::stale_reads::{Key, StaleReadChecker};
 use crate::environment::fault::NodeIndex;
 use crate::random::Random;
 use crate::reports::repro::DecisionRecord;
-use crate::scenarios::plan::{NamedWorkload, Replication, Setting};
+use crate::scenarios::plan::{NamedWorkload, Replication};
 use crate::simulation::{World, world};
 
 pub(crate) mod capacity;
@@ -250,13 +250,9 @@ pub(crate) fn draw_settings(world: &World, mode: Replication, random: &mut Rando
     }
 }
 
-/// Like `draw_settings`, with all that the plan's first cluster version has.
+/// Like `draw_settings`, with the rarer settings too.
 fn draw_all_settings(world: &World, mode: Replication, random: &mut Random) -> Settings {
     let settings = draw_settings(world, mode, random);
-    if world.plan.knobs.setting(Setting::ClusterVersion).is_some() {
-        return settings;
-    }
-    // A stream of its own, so that the other choices of a seed do not depend on the version.
     let mut own = Random::new(world.plan.seed, &settings.create("newest", 0));
     settings.with_newest(mode, &mut own)
 }

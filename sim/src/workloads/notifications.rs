@@ -12,7 +12,7 @@ use super::named::keyspaces::{self, CACHE};
 use super::named::{NamedClient, PREFIX};
 use super::push_session::PushSession;
 use crate::random::Random;
-use crate::scenarios::plan::{NamedWorkload, Setting};
+use crate::scenarios::plan::NamedWorkload;
 use crate::simulation::World;
 
 const KEY_COUNT: u64 = 8;
@@ -45,9 +45,7 @@ impl NamedClient for Client {
     const THINK_US: u64 = 60_000;
 
     fn new(world: &World, index: u32) -> Client {
-        // Older versions relay a cache's requests around a broken link, but not its events.
-        let is_current = world.plan.knobs.setting(Setting::ClusterVersion).is_none();
-        let uses_cache = is_current && !index.is_multiple_of(2);
+        let uses_cache = !index.is_multiple_of(2);
         let keyspace = if uses_cache { CACHE } else { keyspaces::durable(world) };
         Client { keyspace, key_prefix: format!("{PREFIX}notified{index}:"), ..Client::default() }
     }

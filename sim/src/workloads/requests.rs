@@ -311,9 +311,6 @@ pub fn failure(error: &str) -> Result<Outcome, String> {
         ErrorKind::Timeout | ErrorKind::Stopping | ErrorKind::ReplyLost => {
             Ok(Outcome::Unknown(error.to_owned()))
         }
-        ErrorKind::FailedPrecondition if error.contains(" cluster version ") => {
-            Ok(Outcome::Refused(error.to_owned()))
-        }
         _ => Err(format!("no client expects the error `{error}`")),
     }
 }

@@ -56,7 +56,7 @@ impl Settings {
         Settings(settings)
     }
 
-    /// Adds the settings that need cluster version 5, and lets `alter` change the eviction policy.
+    /// Adds TTL jitter and the ordered index, and lets `alter` change the eviction policy.
     pub(crate) fn with_newest(mut self, mode: Replication, random: &mut Random) -> Settings {
         // Only in a cache do the checkers accept that a key expires early.
         let is_cache = mode == Replication::PrimaryReplica;
@@ -68,7 +68,7 @@ impl Settings {
         self
     }
 
-    /// Returns the arguments that give `default` the eviction policy, if the cluster version allows that.
+    /// Returns the arguments that give `default` the eviction policy, after `with_newest`.
     pub(crate) fn alter_default(&self) -> Option<String> {
         let policy = self.words(|option| option == "EVICTION");
         self.has_newest().then(|| format!("ALTER default RESET yes {policy}"))

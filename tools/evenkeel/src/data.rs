@@ -307,8 +307,8 @@ async fn open(destination: &KeyspaceTarget) -> Result<(Connection, Keyspace), Fa
 
     let keyspace = listing::resolve(&mut connection, keyspace).await?;
     connection.select(keyspace.number).await?;
-    // `listen.redis` has other numbers, and does not list the other keyspaces. Release 0.1.0 and a
-    // firewall may refuse a name.
+    // `listen.redis` has other numbers, and does not list the other keyspaces. A firewall
+    // may refuse a name.
     if keyspace.id.is_none() {
         connection.try_select(&keyspace.name).await?;
     }

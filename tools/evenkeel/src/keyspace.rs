@@ -28,9 +28,7 @@ const CREATE_HELP: &str = "\
 Examples:
   A store            evenkeel keyspace create orders --replication raft
   A cache in memory  evenkeel keyspace create sessions --replication primary-replica
-  A cache on disk    evenkeel keyspace create pages --replication paxos --when-full evict
-
-In an upgraded cluster, the first new keyspace rules out a return to the old release.";
+  A cache on disk    evenkeel keyspace create pages --replication paxos --when-full evict";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum KeyspaceCommand {
@@ -212,13 +210,6 @@ async fn open(target: &KeyspaceAdminTarget) -> Result<(Connection, Vec<Keyspace>
     let timeout = Duration::from_secs(target.timeout_s);
     let mut connection = target.client.connect(timeout).await?;
     let keyspaces = listing::fetch(&mut connection).await?;
-    if keyspaces.is_empty() {
-        let message = format!(
-            "{} runs an older release that cannot manage keyspaces",
-            target.client.address()
-        );
-        return Err(Failure::new(Exit::Failed, message).hint("Upgrade every node first."));
-    }
     Ok((connection, keyspaces))
 }
 

@@ -11,7 +11,7 @@ use serde::Serialize;
 use crate::config::keyspace_settings::{Alterable, Settings, Ttl};
 use crate::config::memory::AUTO;
 use crate::connection::Connection;
-use crate::connection::replies::{Info, field, integer, list, string};
+use crate::connection::replies::{field, integer, list, string};
 use crate::failure::{Exit, Failure};
 use crate::input::ByteSize;
 
@@ -154,21 +154,8 @@ impl Keyspace {
     }
 }
 
-/// Returns `None` if the user may not ask, and 0 for a release without cluster versions.
-pub(crate) async fn cluster_version(connection: &mut Connection) -> Result<Option<u64>, Failure> {
-    match connection.call(&[b"INFO", b"evenkeel"]).await {
-        Ok(reply) => Ok(Some(Info::of(reply)?.number("cluster_version"))),
-        Err(failure) if failure.denial == Some(Denial::Forbidden) => Ok(None),
-        Err(failure) => Err(failure),
-    }
-}
-
-/// Returns all keyspaces, or none if the node runs a release that cannot list them.
+/// Returns all keyspaces.
 pub(crate) async fn fetch(connection: &mut Connection) -> Result<Vec<Keyspace>, Failure> {
-    // Every release that has permissions can list keyspaces.
-    if cluster_version(connection).await? == Some(0) {
-        return Ok(Vec::new());
-    }
     Ok(parse(&connection.call(&LIST).await?))
 }
 

@@ -11,13 +11,11 @@ use crate::listing::{self, Keyspace, Placement};
 pub(crate) struct ShardCounts(pub(crate) BTreeMap<String, Vec<Placement>>);
 
 impl ShardCounts {
-    /// Returns `None` if the node refuses a command, and below cluster version 2, where only
-    /// `default` has shards and a node may not know all their leaders.
+    /// Returns `None` if the node refuses a command.
     pub(crate) async fn fetch(
         connection: &mut Connection,
         keyspaces: &[Keyspace],
     ) -> Option<ShardCounts> {
-        listing::cluster_version(connection).await.ok()?.filter(|version| 2 <= *version)?;
         let mut shards = BTreeMap::new();
         for Keyspace { name, .. } in keyspaces.iter().filter(|it| it.shards != 0) {
             shards.insert(name.clone(), listing::placement(connection, name).await.ok()?);

@@ -73,7 +73,6 @@ struct NodeStatus {
 #[derive(Debug, Serialize)]
 struct NodeDetails {
     release: String,
-    /// 0 if the node's release does not report it.
     cluster_version_supported: u64,
     uptime_s: u64,
     mode: String,
@@ -210,21 +209,16 @@ async fn fetch_status(target: &Target) -> Result<ClusterStatus, Failure> {
             listed.iter().find(|it| it.name == node.name).and_then(|it| it.liveness.clone());
     }
     let shard_count = info.number("shards");
-    let rebalancer = rebalancer::fetch(&mut first).await.unwrap_or_default();
+    let rebalancer = rebalancer::fetch(&mut first).await.ok();
     let keyspaces = listing::fetch(&mut first).await?;
     let counts = ShardCounts::fetch(&mut first, &keyspaces).await;
-    // A node of release 0.1.0 knows the leader only for shards of which it is a voter. Its cluster
-    // has no other keyspace with shards.
-    let led = nodes.iter().filter(|_| info.number("cluster_version") < 2);
-    let led = led.filter_map(|node| Some(node.details.as_ref()?.shards_led));
-    let shards_with_leader =
-        led.sum::<u64>().max(info.number("shards_with_leader")).min(shard_count);
+    let shards_with_leader = info.number("shards_with_leader");
     let ranges = match shards_with_leader == shard_count {
         true => cluster::shards(&mut first).await.ok().and_then(ranges).unwrap_or_default(),
         false => Vec::new(), // The request would block for seconds on leaderless shards.
     };
     let map_epoch = info.number("map_epoch");
-    let cluster_version = info.number("cluster_version").max(1);
+    let cluster_version = info.number("cluster_version");
     Ok(ClusterStatus {
         map_epoch,
         cluster_version,

@@ -53,86 +53,28 @@ mod when_full;
 /// The cluster version of release 0.1.0, which has only the built-in keyspaces.
 pub const VERSION_FIRST: u32 = 1;
 /// The cluster version that adds the catalog.
-pub const VERSION_KEYSPACES: u32 = 2;
-/// The cluster version that adds renewals to the records of multi-master keyspaces.
-pub const VERSION_RENEWALS: u32 = 3;
-/// The cluster version from which a primary-replica shard accepts transactions over several hash
-/// slots, and reports when its writes are committed.
-pub const VERSION_CACHE: u32 = 3;
+pub(crate) const VERSION_KEYSPACES: u32 = 2;
 /// The cluster version that adds node profiles, and allows more than seven nodes.
-pub const VERSION_PROFILES: u32 = 3;
+pub(crate) const VERSION_PROFILES: u32 = 3;
 /// The cluster version that adds the rebalancer.
-pub const VERSION_REBALANCER: u32 = 3;
+pub(crate) const VERSION_REBALANCER: u32 = 3;
 /// The cluster version that adds `Partitioner::Ring`.
-pub const VERSION_RING: u32 = 3;
+pub(crate) const VERSION_RING: u32 = 3;
 /// The cluster version that adds `Mode::Raft`.
-pub const VERSION_RAFT: u32 = 3;
+pub(crate) const VERSION_RAFT: u32 = 3;
 /// The cluster version that adds `Partitioner::Range`.
-pub const VERSION_RANGES: u32 = 3;
-/// The cluster version from which the members gossip.
-pub const VERSION_GOSSIP: u32 = 3;
-/// The cluster version from which key versions depend on the cluster id and `Catalog::version_salt`.
-pub const VERSION_SALT: u32 = 3;
-/// The first version whose nodes can evaluate the bit commands.
-pub const VERSION_BITS: u32 = 3;
-
-/// The cluster version whose nodes run scripts.
-pub const VERSION_SCRIPTS: u32 = 3;
-
-/// The cluster version whose nodes exchange publications and changes of keys.
-pub const VERSION_PUBSUB: u32 = 3;
-/// The cluster version that adds transactions across shards, and their log entries.
-pub const VERSION_TRANSACTIONS: u32 = 3;
-/// The first cluster version whose values can be hashes, lists, sets and sorted sets.
-pub const VERSION_COLLECTIONS: u32 = 3;
+pub(crate) const VERSION_RANGES: u32 = 3;
 /// The cluster version from which only some members vote on the map.
-pub const VERSION_LEARNERS: u32 = 3;
-/// The first cluster version that copies collections in steps, collects their garbage, has chunk
-/// tables in memory, and reports long work to the peers.
-pub const VERSION_BULK_WORK: u32 = 4;
-/// The first cluster version whose leaders save the whole reply to a run of pipelined commands.
-pub const VERSION_RUNS: u32 = 5;
-/// The first cluster version whose nodes combine HyperLogLogs and bitmaps for a coordinator.
-pub const VERSION_FOLDS: u32 = 5;
-/// The first cluster version in which the writes and the copies of a primary-replica keyspace survive the
-/// failure of one node.
-pub const VERSION_ONE_FAILURE: u32 = 5;
+pub(crate) const VERSION_LEARNERS: u32 = 3;
 /// The first cluster version in which the built-in keyspaces and the eviction policy can be altered, and
 /// in which other keyspaces can have TTL jitter and an ordered index.
-pub const VERSION_SETTINGS: u32 = 5;
-/// The first cluster version whose nodes send their clients' commands to `MONITOR`.
-pub const VERSION_MONITOR: u32 = 5;
-/// The first cluster version whose nodes keep their in-memory keyspaces through a planned restart.
-pub const VERSION_WARM_RESTARTS: u32 = 5;
-/// The first cluster version that stores small collections in the compact encoding.
-pub const VERSION_COMPACT: u32 = 5;
-/// The first cluster version whose multi-master keyspaces have counters, hashes, sets and sorted sets.
-pub const VERSION_MERGING_TYPES: u32 = 5;
-/// The first cluster version whose nodes know `HSETEX` and the other commands of Valkey 9, and evaluate `FLUSHDB`,
-/// `DBSIZE` and `KEYS` within a transaction.
-pub const VERSION_VALKEY_9: u32 = 5;
-/// The first cluster version that has sparse strings, and dumps and restores a large value in parts.
-pub const VERSION_LARGE_VALUES: u32 = 5;
+pub(crate) const VERSION_SETTINGS: u32 = 5;
 /// The first cluster version that has `KeyspaceEntry::inherits_eviction`.
-pub const VERSION_INHERITED_EVICTION: u32 = 6;
-/// The first cluster version whose nodes relay whole connections around a broken link.
-pub const VERSION_RELAYS: u32 = 6;
-/// The first cluster version whose save files record how long the stop took.
-pub const VERSION_SAVE_TRAILER: u32 = 6;
-/// The first cluster version whose leaders serve `GET`s that arrive in the frames of primary-replica requests.
-pub const VERSION_SLICED_READS: u32 = 6;
-/// The first cluster version that stores the nodes of collections with indexes.
-pub const VERSION_NODE_INDEXES: u32 = 6;
-/// A release that supports this cluster version can receive a snapshot as a live copy.
-pub const VERSION_LIVE_COPIES: u32 = 6;
-/// The cluster version at which `SET`, `GET` and `BITOP` move large strings in pages.
-pub const VERSION_STRING_PAGES: u32 = 6;
-/// The cluster version at which multi-master keyspaces take transactions, keep expired content and index their pages.
-pub const VERSION_MERGING_TTLS: u32 = 6;
+pub(crate) const VERSION_INHERITED_EVICTION: u32 = 6;
 /// The cluster version from which a server can run several members; see `servers`.
-pub const VERSION_SERVERS: u32 = 6;
-/// The cluster version from which a node with tracking clients gets only the changes in the hash slots that it needs.
-pub const VERSION_QUIET_SLOTS: u32 = 6;
+pub(crate) const VERSION_SERVERS: u32 = 6;
+/// The lowest cluster version at which a node serves. It raises an older map first, and refuses older peers.
+pub const VERSION_SERVED_MIN: u32 = 6;
 /// The cluster version from which a node stores how far the logs of its peers were durable.
 pub const VERSION_PEER_LENGTHS: u32 = 7;
 /// The cluster version from which a flush is one log record, and a coordinator can lock all keys of a cache.

@@ -99,7 +99,7 @@ impl Replicator {
 
     /// On a stopping node, gives each shard without an available replica another node to move to.
     fn add_substitutes(&mut self) {
-        if !self.leases.is_stopping(self.me.node) || !self.is_upgraded() {
+        if !self.leases.is_stopping(self.me.node) {
             return;
         }
         let members = &self.review.members;
@@ -119,7 +119,6 @@ impl Replicator {
     /// Starts the refills that are possible. Returns the nodes that have an unfinished one.
     fn advance_followers(&mut self, effects: &mut Vec<Effect>) -> BTreeSet<ReplicaId> {
         let mut refilling = BTreeSet::new();
-        let keeps_copies = self.is_upgraded();
         for (id, shard) in &mut self.primaries {
             let serving = shard.serving();
             for follower in shard.followers_mut() {
@@ -128,7 +127,7 @@ impl Replicator {
                 // The node accepts a refill only if its own map names this primary.
                 let is_ready = status.is_available && self.map.epoch() <= status.map_epoch;
                 // A refill clears the copy, so a failover must not be able to choose the node.
-                let is_protected = keeps_copies && follower.is_awaited();
+                let is_protected = follower.is_awaited();
                 if follower.progress == Progress::Idle && is_ready && !is_protected {
                     self.streams.open(Process { node, run_id: status.run_id });
                     Probe::RefillBegun.reach();
@@ -149,7 +148,6 @@ impl Replicator {
     fn plan_handovers(&mut self) -> Vec<(ShardId, Primary)> {
         let mut changes = Vec::new();
         let members = &self.review.members;
-        let keeps_copies = self.is_upgraded();
 
         for (id, state) in &mut self.primaries {
             let Some(shard) = self.map.catalog().shard(*id) else { continue };
@@ -162,9 +160,7 @@ impl Replicator {
             };
 
             if let Some(node) = members.handover(*id, shard, old, is_in_sync) {
-                let is_kept = |it: &ReplicaId| {
-                    keeps_copies && *it != node && !members.status(*it).is_stopping
-                };
+                let is_kept = |it: &ReplicaId| *it != node && !members.status(*it).is_stopping;
                 let replicas = followers.iter().filter(|it| it.is_listed && it.is_complete());
                 let holders = replicas.map(|follower| follower.node).chain([old.node]);
                 let mut voters: Vec<ReplicaId> = holders.filter(is_kept).collect();
@@ -182,10 +178,7 @@ impl Replicator {
         if self.review.awaits_acks {
             return Vec::new();
         }
-        let planned = self
-            .primaries
-            .values_mut()
-            .filter(|it| keeps_copies && it.handover() == Handover::Planned);
+        let planned = self.primaries.values_mut().filter(|it| it.handover() == Handover::Planned);
         planned.for_each(|state| state.set_handover(Handover::Proposed));
         changes
     }

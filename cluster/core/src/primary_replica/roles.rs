@@ -54,7 +54,6 @@ impl Replicator {
 
     /// Continues replication to each replica of a handover that has learned of its new primary.
     pub(super) fn resume_followers(&mut self, now: Micros) {
-        let is_patient = self.is_patient();
         self.inherited.retain(|id| {
             let Some(shard) = self.primaries.get_mut(id) else { return false };
             let epoch = shard.serving().epoch;
@@ -63,12 +62,8 @@ impl Replicator {
                 let node = follower.node;
                 let status = self.leases.status(follower.node, now);
                 let knows = epoch <= status.map_epoch;
-                let is_given_up = if is_patient {
-                    status.has_failed
-                        || self.leases.is_silent_for(node, self.leases.patience(), now)
-                } else {
-                    self.leases.is_suspect(node, now)
-                };
+                let is_given_up = status.has_failed
+                    || self.leases.is_silent_for(node, self.leases.patience(), now);
                 // A restored copy has neither receipts nor intents.
                 let is_incomplete = status.lacks_copies || status.has_saved_copies;
                 if is_given_up || knows && is_incomplete {

@@ -1,8 +1,8 @@
 //! Replication streams. One stream carries the entries of all shards from one process to another.
 //!
 //! Each batch names the round of the batch before it. At a gap, the receiver repeats its last
-//! acknowledgement, and the sender's driver sends the later batches again. Below cluster version 5 the
-//! receiver reports the gap instead, and the sender opens a new stream and refills the receiver's shards.
+//! acknowledgement, and the sender's driver sends the later batches again. A receiver that has lost a
+//! copy reports the gap instead, and the sender opens a new stream and refills the receiver's shards.
 //!
 //! **Invariant.** If a round is acknowledged, the receiver has applied every batch of the stream up
 //! to that round, under a map that is not newer than the sender's.
@@ -33,7 +33,7 @@ pub struct Batch {
 pub struct Ack {
     /// `Batch::sender`.
     pub sender: u64,
-    /// `Batch::round`. From cluster version 5 on, an earlier round asks for the batches after it.
+    /// `Batch::round`. An earlier round asks for the batches after it.
     pub round: Round,
     /// The epoch of the receiver's map.
     pub map_epoch: u64,
@@ -185,7 +185,6 @@ impl Streams {
         from: ReplicaId,
         batch: Batch,
         map_epoch: u64,
-        expects_resend: bool,
         effects: &mut Vec<Effect>,
     ) {
         let Batch { sender, receiver, previous, round } = batch;
@@ -202,7 +201,7 @@ impl Streams {
         let is_next = previous == stream.applied && !stream.is_broken;
         let is_gap = previous != 0 && !is_next && !PlantedBug::GapUnnoticed.is_planted();
         Probe::BatchMissed.reach_if(|| is_gap);
-        if is_gap && expects_resend && !stream.is_broken {
+        if is_gap && !stream.is_broken {
             let last = Ack { sender, round: stream.applied, map_epoch, is_gap: false };
             return effects.push(Effect::Ack(from, last));
         } else if !is_gap {

@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use super::leases::Status;
 use crate::consensus::{Configuration, ReplicaId};
 use crate::placement::PlacementMap;
-use crate::placement::catalog::{Primary, Shard, ShardId, VERSION_CACHE, VERSION_ONE_FAILURE};
+use crate::placement::catalog::{Primary, Shard, ShardId};
 use crate::planted::PlantedBug;
 use crate::probes::Probe;
 
@@ -14,7 +14,6 @@ use crate::probes::Probe;
 #[derive(Debug, PartialEq, Eq, Default)]
 pub(super) struct Members {
     map_epoch: u64,
-    version: u32,
     by_name: Vec<ReplicaId>,
     statuses: BTreeMap<ReplicaId, Status>,
 }
@@ -25,7 +24,7 @@ impl Members {
         nodes.sort_unstable_by_key(|node| &node.name);
         let by_name: Vec<ReplicaId> = nodes.iter().map(|node| node.replica).collect();
         let statuses = by_name.iter().map(|node| (*node, status(*node))).collect();
-        Members { map_epoch: map.epoch(), version: map.catalog().version(), by_name, statuses }
+        Members { map_epoch: map.epoch(), by_name, statuses }
     }
 
     pub(super) fn status(&self, node: ReplicaId) -> Status {
@@ -58,14 +57,13 @@ impl Members {
             return status.is_available.then(|| self.appoint(old.node, old));
         }
 
-        if VERSION_ONE_FAILURE <= self.version && self.awaits_copy(old, has_restarted) {
+        if self.awaits_copy(old, has_restarted) {
             return None;
         }
 
         // A stopping node with the last copy takes the shard, and hands it over before it exits.
         let mut holders = old.in_sync.voters.iter().filter(|node| !self.status(**node).has_failed);
-        if VERSION_CACHE <= self.version
-            && holders.clone().all(|node| self.status(*node).is_stopping)
+        if holders.clone().all(|node| self.status(*node).is_stopping)
             && let Some(node) = holders.next()
         {
             return Some(self.appoint(*node, old));
@@ -189,7 +187,6 @@ mod tests {
         let successor = |status_of_replica| {
             let members = Members {
                 map_epoch: 5,
-                version: VERSION_ONE_FAILURE,
                 by_name: [primary, replica].into(),
                 statuses: [(primary, restored), (replica, status_of_replica)].into(),
             };

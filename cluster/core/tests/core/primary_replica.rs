@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use evenkeel_core::consensus::{Configuration, Micros, ReplicaId};
 use evenkeel_core::paxos::timing::Timing;
 use evenkeel_core::placement::catalog::{
-    CatalogCommand, Change, KeyspaceId, ShardId, VERSION_CACHE,
+    CatalogCommand, Change, KeyspaceId, ShardId, VERSION_SUPPORTED,
 };
 use evenkeel_core::placement::{NodeInfo, PlacementMap};
 use evenkeel_core::primary_replica::{Ack, Batch, Effect, Heartbeat, Input, Process, Replicator};
@@ -62,12 +62,6 @@ fn shard(number: u64) -> ShardId {
 }
 
 impl Model {
-    fn new(seed: u64, node_count: u64) -> Model {
-        let mut model = Model::at_version_2(seed, node_count);
-        model.change(Change::RaiseVersion(VERSION_CACHE));
-        model
-    }
-
     fn change(&mut self, change: Change) {
         self.map.apply_to_catalog(&CatalogCommand { at_epoch: self.map.epoch(), change }).unwrap();
     }
@@ -83,7 +77,7 @@ impl Model {
         self.blocked.extend(others.flat_map(|it| [(node, it), (it, node)]));
     }
 
-    fn at_version_2(seed: u64, node_count: u64) -> Model {
+    fn new(seed: u64, node_count: u64) -> Model {
         let address = "127.0.0.1:1".parse().unwrap();
         let info = |id| NodeInfo {
             replica: ReplicaId(id),
@@ -107,6 +101,7 @@ impl Model {
             acknowledged: BTreeMap::new(),
         };
         model.nodes = (0..node_count as usize).map(|index| model.new_node(index)).collect();
+        model.change(Change::RaiseVersion(VERSION_SUPPORTED));
         model
     }
 
@@ -348,8 +343,7 @@ fn no_fault_makes_a_primary_serve_a_replaced_value() {
     let chosen = std::env::var("SEED").ok().map(|seed| seed.parse::<u64>().unwrap());
     for seed in chosen.map_or(0..60, |seed| seed..seed + 1) {
         println!("replay with: SEED={seed} cargo test -p evenkeel-core primary_replica");
-        let new = if seed % 3 == 0 { Model::at_version_2 } else { Model::new };
-        let mut model = new(seed, 3 + seed % 2 * 2);
+        let mut model = Model::new(seed, 3 + seed % 2 * 2);
         model.has_faults = true;
         model.run(20 * STEPS_PER_SECOND);
         (model.has_faults, model.blocked, model.paused) = (false, BTreeSet::new(), None);
@@ -511,7 +505,8 @@ fn the_loss_of_many_nodes_takes_few_changes_of_the_map() {
     let epoch = model.map.epoch();
     let lost = (3..32).step_by(2);
     lost.clone().for_each(|node| model.isolate(node));
-    model.run(2 * STEPS_PER_SECOND);
+    // A shard that has lost all copies first waits for their return.
+    model.run(6 * STEPS_PER_SECOND);
     let mut listed =
         model.map.catalog().shards().flat_map(|it| &it.2.primary).flat_map(|it| &it.in_sync.voters);
     assert!(listed.all(|it| lost.clone().all(|node| model.nodes[node].process.node != *it)));

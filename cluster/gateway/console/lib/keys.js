@@ -77,7 +77,7 @@ export function absentItem(keyspace, key) {
  * @returns {Promise<Item>}
  */
 export async function readItem(keyspace, key, signal) {
-  // A node of an earlier release runs no commands, but can still show a string.
+  // A user who may run no commands can still see a string.
   const type = await run(keyspace, ["TYPE", key], signal).catch(() => "string");
   if (["string", "none"].includes(type)) return readString(keyspace, key, signal);
   const collection = await readMetadata(keyspace, key, signal);
@@ -231,7 +231,7 @@ export async function listPage(keyspace, { prefix, token, hasMetadata }, signal)
 }
 
 /**
- * @param {any} json A node of an earlier release has only strings, and sends no type.
+ * @param {any} json
  * @returns {Metadata}
  */
 function metadataOf({ type = "string", size, length, expires_at_ms: expiresAtMs = null }) {

@@ -20,9 +20,6 @@ use crate::security::roles::{ALL_KEYSPACES, BUILT_IN_ROLES, Grant};
 const LIST: Operation = Operation { name: "evenkeel|auth", class: Class::Monitor };
 const CHANGE: Operation = Operation { name: "evenkeel|auth", class: Class::Admin };
 
-/// The cluster version from which every member can read a user's keyspace and permissions on channels.
-const VERSION_EXTENDED: u32 = 3;
-
 /// Who the caller is, and what it may do.
 #[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct WhoAmI {
@@ -153,10 +150,7 @@ impl Manager {
             match keyspace.as_deref() {
                 None => Ok(()),
                 Some("") => accounts.set_user_keyspace(&name, None),
-                keyspace => {
-                    self.check_version("a user's keyspace")?;
-                    accounts.set_user_keyspace(&name, keyspace)
-                }
+                keyspace => accounts.set_user_keyspace(&name, keyspace),
             }
         };
         let accounts = self.store.update(&self.node, change).await?;
@@ -175,7 +169,6 @@ impl Manager {
     }
 
     pub(crate) async fn set_role(self, name: String, grants: Vec<Grant>) -> Result<Role> {
-        self.check_grants(&grants)?;
         let accounts = self.store.update(&self.node, |it| it.set_role(&name, &grants)).await?;
         let mut warnings = Vec::new();
         for Grant { keyspace, prefix, .. } in &grants {
@@ -235,28 +228,7 @@ impl Manager {
             Code::InvalidArgument
                 .error(format!("the input is not from `evenkeel auth export`: {problem}"))
         })?;
-        if exported.users.values().any(|user| user.keyspace.is_some()) {
-            self.check_version("a user's keyspace")?;
-        }
-        exported.roles.values().try_for_each(|role| self.check_grants(&role.grants))?;
         self.store.update(&self.node, |it| it.import(&exported, may_replace)).await.map(drop)
-    }
-
-    fn check_grants(&self, grants: &[Grant]) -> Result<()> {
-        match grants.iter().any(Grant::names_channels) {
-            true => self.check_version("a permission on channels"),
-            false => Ok(()),
-        }
-    }
-
-    fn check_version(&self, feature: &str) -> Result<()> {
-        if self.node.cluster_version() < VERSION_EXTENDED {
-            return Err(Code::FailedPrecondition.error(format!(
-                "{feature} needs cluster version {VERSION_EXTENDED}: run `evenkeel \
-                 cluster upgrade`"
-            )));
-        }
-        Ok(())
     }
 }
 

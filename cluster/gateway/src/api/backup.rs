@@ -12,6 +12,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
+use evenkeel_node::api::KEYSPACE_DEFAULT;
 use evenkeel_node::api::{
     Consistency, Execution, KeyspaceInfo, Mode, Operated, Operation as Command, PipelineOrder,
     SnapshotBegun, WhenFull,
@@ -181,8 +182,8 @@ impl Stream for BackupStream {
 }
 
 impl Source<ApiError> for NodeSource {
-    async fn begin(&mut self, keyspace: &Keyspace, shard: u16) -> Step<SnapshotBegun, ApiError> {
-        let begin = async || Ok(Rc::clone(&self.node).begin_backup(keyspace.number, shard).await?);
+    async fn begin_first(&mut self) -> Step<SnapshotBegun, ApiError> {
+        let begin = async || Ok(Rc::clone(&self.node).begin_backup(KEYSPACE_DEFAULT, 0).await?);
         Ok(self.retry(begin).await?)
     }
 

@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use evenkeel_node::api::{PendingReply, PipelineOrder, VERSION_BULK_WORK, Watched};
+use evenkeel_node::api::{PendingReply, PipelineOrder, Watched};
 use evenkeel_node::command::registry::DataCommand;
 use evenkeel_node::command::script::{Script, ScriptReply};
 use evenkeel_node::command::{AllKeys, Invocation, OwnedInvocation, REPLY_SIZE_MAX, Statement};
@@ -186,12 +186,7 @@ impl Exec {
         let max = ctx.shared.limits().transaction_size_max;
         if statements.iter().any(Statement::is_script) && ctx.shared.service.node().is_none() {
             return Outcome::error(NEEDS_NODE);
-        } else if max
-            < Statement::size_of_all(
-                &statements,
-                VERSION_BULK_WORK <= ctx.shared.service.cluster_version(),
-            )
-        {
+        } else if max < Statement::size_of_all(&statements) {
             return Outcome::error(format!(
                 "ERR with the text of each script, the request is larger than {max} bytes"
             ));

@@ -66,14 +66,8 @@ pub(crate) fn check_while_subscribed(name: &str) -> Result<(), String> {
     ))
 }
 
-/// Returns the broker if all members take part in pub/sub.
-pub(super) fn checked_broker<S: Service>(
-    ctx: &CommandContext<'_, S>,
-    name: &str,
-) -> Result<Rc<Broker>, String> {
-    let node = ctx.shared.service.node().ok_or(NEEDS_NODE)?;
-    node.check_pubsub_version(name).or_else(|refusal| refusal.into_result().map(drop))?;
-    Ok(Rc::clone(node.broker()))
+pub(super) fn broker_of<S: Service>(ctx: &CommandContext<'_, S>) -> Result<Rc<Broker>, String> {
+    Ok(Rc::clone(ctx.shared.service.node().ok_or(NEEDS_NODE)?.broker()))
 }
 
 fn spec(
@@ -92,7 +86,7 @@ fn on_channel<'a, S>(_: &S, _: u8, arguments: &'a Arguments<'_>) -> Access<'a> {
 
 fn publish<S: Service>(ctx: &mut CommandContext<'_, S>) -> Result<Outcome, String> {
     let publication = publish::parse(ctx.arguments).expect("the row has this name")?;
-    let broker = checked_broker(ctx, "publish")?;
+    let broker = broker_of(ctx)?;
     if let Some(exec) = &mut ctx.exec {
         exec.add_publication(publication);
         return Ok(Outcome::Nothing);
@@ -116,7 +110,7 @@ fn subscribe<S: Service>(ctx: &CommandContext<'_, S>, kind: Kind) -> Result<Outc
         let access = Access::Channel(Permission::Subscribe, parts.next().unwrap_or_default());
         authorize(ctx.shared, ctx.client, verb, access)?;
     }
-    let broker = checked_broker(ctx, verb)?;
+    let broker = broker_of(ctx)?;
     let new = names.iter().copied().filter(|name| !ctx.client.subscriptions.has(kind, name));
     let new = Vec::from_iter(BTreeSet::from_iter(new));
     ctx.shared.push.channels.borrow().check_room(ctx.client, &new)?;

@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use bytes::Bytes;
-use evenkeel_node::api::redis_port::VERSION_REDIS_PORT;
 use evenkeel_node::command::OwnedInvocation;
 use evenkeel_node::command::script::{self, Script, Source};
 use evenkeel_node::node::Node;
@@ -98,8 +97,7 @@ pub(crate) async fn fetch<S: Service>(
 
 /// Returns the node if this client's scripts are shared with the other nodes.
 fn sharing_node<S: Service>(shared: &Shared<S>, client: &Client) -> Option<Rc<Node>> {
-    let node = shared.service.node()?;
-    (client.is_on_redis_port() && VERSION_REDIS_PORT <= node.cluster_version()).then_some(node)
+    shared.service.node().filter(|_| client.is_on_redis_port())
 }
 
 fn owner_of(client: &Client) -> Owner {

@@ -3,7 +3,6 @@
 use std::rc::Rc;
 
 use bytes::Bytes;
-use evenkeel_node::api::VERSION_BULK_WORK;
 use evenkeel_node::command::publish::check_size;
 use evenkeel_wire::command::CommandError;
 use evenkeel_wire::limits::PATTERN_SIZE_MAX;
@@ -11,7 +10,7 @@ use evenkeel_wire::number::parse_integer;
 use evenkeel_wire::reply::Reply;
 use evenkeel_wire::table::{FLAG_LOADING, Spec};
 
-use super::pubsub::checked_broker;
+use super::pubsub::broker_of;
 use super::registry::{Row, Run};
 use super::transaction::NOT_ALLOWED_IN_MULTI;
 use super::{CommandContext, Outcome, is};
@@ -65,10 +64,7 @@ pub(crate) fn origin_of<S: Service>(
     session: &Session,
     service: &Rc<S>,
 ) -> Option<u64> {
-    client.tracking.get()?.origin.filter(|_| {
-        VERSION_BULK_WORK <= service.cluster_version()
-            && check_keyspace(service, session.keyspace).is_ok()
-    })
+    client.tracking.get()?.origin.filter(|_| check_keyspace(service, session.keyspace).is_ok())
 }
 
 fn switch<S: Service>(ctx: &mut CommandContext<'_, S>) -> Result<Outcome, String> {
@@ -94,7 +90,7 @@ fn switch<S: Service>(ctx: &mut CommandContext<'_, S>) -> Result<Outcome, String
         );
     }
     check_keyspace(&shared.service, ctx.session.keyspace)?;
-    let broker = checked_broker(ctx, "client tracking")?;
+    let broker = broker_of(ctx)?;
 
     if let Some(node) = shared.service.node() {
         node.send_due_invalidations();

@@ -93,9 +93,6 @@ fn report<S: Service>(
 /// The reply waits until the peers know, so that a later command on any node is shown.
 fn monitor<S: Service>(ctx: &mut CommandContext<'_, S>) -> Outcome {
     let Some(node) = ctx.shared.service.node() else { return Outcome::error(NEEDS_NODE) };
-    if let Err(refusal) = node.check_monitor_version() {
-        return refusal.into();
-    }
     ctx.shared.set_monitoring(ctx.client, true);
     Outcome::pending(async move {
         node.broker().wait_for_peers().await;

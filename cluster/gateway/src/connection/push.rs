@@ -3,7 +3,6 @@
 //! **Invariant.** Push messages enter the reply queue only between commands, so an invalidation never
 //! precedes the reply that it invalidates.
 
-use evenkeel_node::api::VERSION_BULK_WORK;
 use evenkeel_wire::arguments::Arguments;
 use evenkeel_wire::limits::KEY_SIZE_MAX;
 use evenkeel_wire::reply::Protocol;
@@ -69,15 +68,12 @@ impl<S: Service> Connection<S> {
                 Mode::OptOut => !has_choice,
                 Mode::Reads | Mode::Broadcast => true,
             };
-            if is_cached
-                && spec.group == "scripting"
-                && VERSION_BULK_WORK <= self.shared.service.cluster_version()
-            {
+            if is_cached && spec.group == "scripting" {
                 session.tracks_scripts = options.mode != Mode::Broadcast;
-            } else if is_cached && (spec.has(FLAG_READONLY) || spec.group == "scripting") {
+            } else if is_cached && spec.has(FLAG_READONLY) {
                 for key in spec.keys_of(arguments.list(0)).filter(|key| key.len() <= KEY_SIZE_MAX) {
                     tracking::check_keyspace(&self.shared.service, session.keyspace)?;
-                    // The keys of a script, or of an invalid command, have not been checked.
+                    // The keys of an invalid command have not been checked.
                     let read = Access::Key(Permission::Read, session.keyspace, key);
                     if options.mode != Mode::Broadcast && self.shared.allows(&self.client, read) {
                         self.shared.track(&self.client, session.keyspace, key);

@@ -185,12 +185,7 @@ impl<S: Service> Connection<S> {
         // This comes first, because no grant can be checked against a missing keyspace.
         if let Some(missing) = session.missing_keyspace()
             && !shared.security.must_log_in(&client.identity)
-            && let Some(text) = missing.refusal(
-                is_data,
-                parsed.as_typed(),
-                &row.spec,
-                shared.service.cluster_version(),
-            )
+            && let Some(text) = missing.refusal(is_data, parsed.as_typed(), &row.spec)
         {
             return Some(text);
         }

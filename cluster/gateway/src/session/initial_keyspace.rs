@@ -6,7 +6,7 @@
 
 use std::rc::Rc;
 
-use evenkeel_node::api::redis_port::{VERSION_REDIS_PORT, database_name};
+use evenkeel_node::api::redis_port::database_name;
 use evenkeel_node::api::{KEYSPACE_DEFAULT, KEYSPACE_NAMES};
 use evenkeel_wire::command::{ClusterCommand, Command};
 use evenkeel_wire::table::Spec;
@@ -130,7 +130,6 @@ impl KeyspaceChoice {
         is_data: bool,
         command: Option<&Command<'_>>,
         spec: &Spec,
-        cluster_version: u32,
     ) -> Option<String> {
         let needs_keyspace = match command {
             Some(
@@ -146,7 +145,7 @@ impl KeyspaceChoice {
 
         match self {
             KeyspaceChoice::Initial { keyspace, .. } if needs_keyspace => {
-                Some(keyspace.missing_error(cluster_version))
+                Some(keyspace.missing_error())
             }
             KeyspaceChoice::Selected { name, .. } if needs_keyspace => Some(format!(
                 "ERR DB index is out of range: the selected keyspace `{name}` has been dropped"
@@ -157,16 +156,12 @@ impl KeyspaceChoice {
 }
 
 impl InitialKeyspace {
-    fn missing_error(&self, cluster_version: u32) -> String {
+    fn missing_error(&self) -> String {
         if let InitialKeyspace { name, database: database @ 1.., .. } = self {
             let first = name.rsplit_once('-').unwrap_or_default().0;
-            let remedy = match cluster_version {
-                ..VERSION_REDIS_PORT => "cluster upgrade".to_owned(),
-                _ => format!("keyspace create-databases {first}"),
-            };
             return format!(
                 "ERR database {database} needs the keyspace `{name}`, which does not exist yet: \
-                 run `evenkeel {remedy}`"
+                 run `evenkeel keyspace create-databases {first}`"
             );
         }
 

@@ -43,7 +43,7 @@ pub enum ItemCondition {
     Version(u64),
 }
 
-/// The result of an `ItemCommand`. A version is `None` if the shard's leader runs release 0.1.0.
+/// The result of an `ItemCommand`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ItemReply {
     /// `Get` found the key.

@@ -17,7 +17,7 @@ pub mod keyspace_limits {
     };
     pub use evenkeel_core::placement::catalog::{
         DEFAULT_TTL_MS_MAX, MEMORY_BYTES_MIN, NUMBER_MIN, RANGE_COUNT_MAX, SHARD_COUNT_MAX,
-        SPLIT_KEY_SIZE_MAX, SPLIT_SIZE_MIN, VERSION_KEYSPACES,
+        SPLIT_KEY_SIZE_MAX, SPLIT_SIZE_MIN,
     };
     pub use evenkeel_core::placement::catalog::{MEMORY_AUTO, TTL_JITTER_PERCENT_MAX};
     pub use evenkeel_core::placement::{VOTER_COUNT_MAX, VOTER_COUNT_WANTED};
@@ -33,8 +33,7 @@ pub mod keyspace_limits {
 /// A change to the keyspaces of a cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum KeyspaceChange {
-    /// Creates a keyspace. The first one raises the cluster version, which needs every member to be
-    /// connected and upgraded.
+    /// Creates a keyspace.
     Create {
         /// The keyspace's name.
         name: String,

@@ -26,7 +26,7 @@ use self::disk_tier::{DiskTier, access};
 pub(crate) use self::keyspaces::MemoryKeyspaces;
 use crate::api::{KEYSPACE_CACHE, KEYSPACE_NAMES, NodeStatus};
 use crate::command::Invocation;
-use crate::context::{Feature, KeyspaceSettings, NodeContext, TtlSettings};
+use crate::context::{KeyspaceSettings, NodeContext, TtlSettings};
 use crate::diagnostics::observe::digest;
 use crate::evaluation::events::Event;
 use crate::evaluation::{Chunking, Done, REPLY_SIZE_MAX, hidden_keys};
@@ -451,7 +451,7 @@ impl LocalCache {
             return self.evaluate_on_all_keys(store, command, now_ms);
         }
         let mut view = self.view(store, fetched);
-        view.chunking.splices = view.chunking.tables;
+        view.chunking.splices = true;
         let Ok(done) = command.evaluate(&view, now_ms) else {
             return not_in_memory();
         };
@@ -501,16 +501,7 @@ impl LocalCache {
     }
 
     fn view<'a>(&self, store: &'a Store, fetched: &'a FetchedValues) -> CacheView<'a> {
-        let tables = self.context.supports(Feature::ChunkTables);
-        let chunking = Chunking {
-            collections: tables,
-            strings: tables,
-            sparse_strings: self.context.supports(Feature::LargeValues),
-            compact: self.context.supports(Feature::CompactCollections),
-            indexes: self.context.supports(Feature::NodeIndexes),
-            tables,
-            ..Chunking::default()
-        };
+        let chunking = Chunking::IN_MEMORY;
         CacheView { store, fetched, chunking, ttls: self.ttls(), first_lookup: Cell::new(None) }
     }
 

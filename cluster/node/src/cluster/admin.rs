@@ -144,7 +144,7 @@ impl Admin {
         self.confirm_map().await?;
         let number = group_of_shard(self.context.default_shards(), shard)?;
         let leader = self.transfer_group(number, to).await?;
-        self.record_decision(|it| _ = it.pinned_leaders.insert(shard, leader)).await
+        self.change_rebalancing(|it| _ = it.pinned_leaders.insert(shard, leader)).await
     }
 
     /// Asks a group's leader to hand over, unless a voter lags. Returns whether it has asked.
@@ -222,7 +222,7 @@ impl Admin {
             })
         };
         build(&self.placement.map())?;
-        self.record_decision(|it| _ = it.pinned_shards.insert(shard)).await?;
+        self.change_rebalancing(|it| _ = it.pinned_shards.insert(shard)).await?;
         self.commit_plan(build).await
     }
 
@@ -233,7 +233,7 @@ impl Admin {
         self.wait_for_profiles().await;
         self.placement.replica_named(name)?;
         if !PlantedBug::DrainForgotten.is_planted() {
-            self.record_decision(|it| _ = it.excluded.insert(name.to_owned())).await?;
+            self.change_rebalancing(|it| _ = it.excluded.insert(name.to_owned())).await?;
         }
 
         let is_connected_replica = |replica: ReplicaId| self.placement.is_responsive(replica);
@@ -298,7 +298,7 @@ impl Admin {
             Ok(without)
         };
         left_out(&self.placement.map())?;
-        self.record_decision(|settings| {
+        self.change_rebalancing(|settings| {
             settings.excluded = without.iter().cloned().collect();
             settings.pinned_shards.clear();
             settings.pinned_leaders.clear();

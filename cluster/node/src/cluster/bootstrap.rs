@@ -68,6 +68,8 @@ struct OtherMember {
     security: Security,
     /// Whether the member answered the latest request.
     has_answered: bool,
+    /// `JoinReply::first_version` of its latest answer.
+    first_version: u32,
 }
 
 /// The node to which a `Join` is sent.
@@ -142,6 +144,7 @@ async fn determine_identity(
         lookup: Lookup::new(&member.peer),
         security: log.security.clone(),
         has_answered: false,
+        first_version: 0,
     };
     let added = contacts
         .added_nodes
@@ -168,7 +171,7 @@ async fn determine_identity(
             }
             Verdict::InitialMember if is_first && is_listening => (),
             Verdict::InitialMember => {
-                return as_initial_member(config, earliest_map.map(|(_, map)| map));
+                return as_initial_member(config, earliest_map.map(|(_, map)| map), &others);
             }
             Verdict::MustJoin => break,
             Verdict::ConfigMismatch => {
@@ -194,6 +197,7 @@ async fn determine_identity(
 fn as_initial_member(
     config: &NodeConfig,
     earliest_map: Option<PlacementMap>,
+    others: &[OtherMember],
 ) -> Result<Bootstrap, NodeError> {
     let cluster = &config.cluster;
     // All initial members must start with the same addresses. A member that has moved
@@ -201,7 +205,10 @@ fn as_initial_member(
     let map = match earliest_map {
         Some(first) if first.epoch() == INITIAL_EPOCH => first,
         Some(later) => {
-            initial_map_at(&with_addresses_from(cluster, &later), later.catalog().version())?
+            // A quorum may have raised an old map without this node.
+            let reported = others.iter().map(|other| other.first_version).filter(|it| *it != 0);
+            let version = reported.fold(later.catalog().version(), u32::min);
+            initial_map_at(&with_addresses_from(cluster, &later), version)?
         }
         None => initial_map(cluster)?,
     };
@@ -473,6 +480,7 @@ impl OtherMember {
             lookup: Lookup::new(peer),
             security: security.clone(),
             has_answered: false,
+            first_version: 0,
         }
     }
 
@@ -482,7 +490,7 @@ impl OtherMember {
             let recipient =
                 Recipient { name: &self.member.name, responder: &self.responder, address };
             if let Some(reply) = send_join(config, &self.security, recipient, join.clone()).await {
-                self.has_answered = true;
+                (self.has_answered, self.first_version) = (true, reply.first_version);
                 return Some(reply);
             }
         }

@@ -13,9 +13,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use evenkeel_core::consensus::ReplicaId;
-use evenkeel_core::placement::catalog::{
-    CatalogCommand, Change, Mode, NodeProfile, VERSION_PROFILES,
-};
+use evenkeel_core::placement::catalog::{CatalogCommand, Change, Mode, NodeProfile};
 use evenkeel_core::placement::{MapCommand, PlacementMap};
 use evenkeel_core::planted::PlantedBug;
 use evenkeel_runtime as runtime;
@@ -79,10 +77,6 @@ impl Membership {
         client: &Rc<GroupClient>,
         profile: NodeProfile,
     ) -> Rc<Membership> {
-        let has_placement = profile.zone.is_some() || profile.weight != 1;
-        if has_placement && placement.map().catalog().version() < VERSION_PROFILES {
-            tracing::warn!("`node.zone` and `node.weight` apply after `evenkeel cluster upgrade`");
-        }
         Rc::new(Membership {
             context: Rc::clone(context),
             peers: Rc::clone(peers),
@@ -127,6 +121,7 @@ impl Membership {
             refused,
             leader: None,
             known_members: self.members.to_join_reply(),
+            first_version: self.placement.initial_map().catalog().version(),
         }
     }
 
@@ -224,14 +219,14 @@ impl Membership {
             Some(published) => *published == self.profile,
             None => self.profile == NodeProfile::default() && !self.placement.has_joined(node),
         };
-        (!is_current && VERSION_PROFILES <= map.catalog().version()).then(|| CatalogCommand {
+        (!is_current).then(|| CatalogCommand {
             at_epoch: map.epoch(),
             change: Change::SetProfile(node.name.clone(), self.profile.clone()),
         })
     }
 
     /// Proposes a command unless another is in flight. The caller retries until the map has changed.
-    fn propose(self: &Rc<Self>, command: Vec<u8>) {
+    pub(crate) fn propose(self: &Rc<Self>, command: Vec<u8>) {
         if self.is_changing_map.replace(true) {
             return;
         }

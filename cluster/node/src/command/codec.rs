@@ -8,9 +8,9 @@
 //! | A transaction's time; the origin of its changes | `\0time`; `\0origin`, 8 bytes |
 //! | A stream's last id | `\0xlastid`, the key |
 //! | Whether a consumer group has an entry to deliver | `\0xprobe`, the key, the group |
-//! | The number of such entries, from cluster version 4 | `\0xbacklog`, the key, the group |
-//! | The combination of strings, from cluster version 5 | `\0fold`, the operator, the keys |
-//! | The steps of a large `DUMP` or `RESTORE`, from cluster version 5 | `\0dumppage`, `\0dumpcopy` or `\0restorefrom`; see `transfer` |
+//! | The number of such entries | `\0xbacklog`, the key, the group |
+//! | The union of HyperLogLogs | `\0fold`, `union`, the keys |
+//! | The steps of a large `DUMP` or `RESTORE` | `\0dumppage`, `\0dumpcopy` or `\0restorefrom`; see `transfer` |
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,7 +22,7 @@ use evenkeel_wire::table::FLAG_READONLY;
 use prost::Message as _;
 
 use super::handlers::collections::row;
-use super::handlers::fold::FOLD;
+use super::handlers::fold::{FOLD, UNION};
 use super::handlers::streams;
 use super::handlers::string_pages::{SET_FROM, STRING_PAGE};
 use super::handlers::transfer::{DUMP_COPY, DUMP_PAGE, RESTORE_FROM};
@@ -56,8 +56,6 @@ struct Header {
     seed: u32,
     #[prost(message, required, tag = "5")]
     rights: Rights,
-    #[prost(string, optional, tag = "6")]
-    collections_refusal: Option<String>,
     #[prost(uint32, optional, tag = "7")]
     database: Option<u32>,
     #[prost(bool, tag = "8")]
@@ -82,8 +80,8 @@ pub(super) fn backlog_query(key: &[u8], group: &[u8]) -> OwnedInvocation {
 }
 
 /// See `Invocation::folding`.
-pub(crate) fn fold_query(operator: &str, keys: &[&[u8]]) -> OwnedInvocation {
-    query(&FOLD, &[&[operator.as_bytes()], keys].concat())
+pub(crate) fn fold_query(keys: &[&[u8]]) -> OwnedInvocation {
+    query(&FOLD, &[&[UNION.as_bytes()], keys].concat())
 }
 
 pub(crate) fn dump_page(key: &[u8], position: u64, count: u64) -> OwnedInvocation {
@@ -151,7 +149,6 @@ impl Statement {
         all.iter().map(move |statement| {
             let mut arguments = statement.encode();
             if let Statement::Script(script) = statement
-                && script.may_omit_text
                 && !digests.insert(&script.source.digest)
             {
                 arguments[2].clear();
@@ -175,11 +172,10 @@ impl Statement {
     }
 
     /// Returns the bytes of the arguments that `encode_all` gives.
-    pub fn size_of_all(all: &[Statement], may_omit_texts: bool) -> usize {
+    pub fn size_of_all(all: &[Statement]) -> usize {
         let mut digests = BTreeSet::new();
         let sizes = all.iter().flat_map(|statement| {
-            let is_repeated = may_omit_texts
-                && 1 < all.len()
+            let is_repeated = 1 < all.len()
                 && matches!(statement, Statement::Script(it) if !digests.insert(&it.source.digest));
             statement.sizes().skip(is_repeated.into())
         });
@@ -226,7 +222,6 @@ fn encode_script(script: &Script) -> Vec<Bytes> {
         has_keys: !script.keys.is_empty(),
         seed: script.seed,
         rights: Rights::clone(&script.rights),
-        collections_refusal: script.collections_refusal.clone(),
         database: script.database.map(u32::from),
         is_redirected: script.is_redirected,
         listings: script.listings.clone(),
@@ -245,7 +240,6 @@ fn decode_script(arguments: &[Bytes]) -> Option<Script> {
         has_keys,
         seed,
         rights,
-        collections_refusal,
         database,
         is_redirected,
         listings,
@@ -266,10 +260,8 @@ fn decode_script(arguments: &[Bytes]) -> Option<Script> {
         rights: rights.into(),
         seed,
         routing_key,
-        collections_refusal,
         database: database.map(|it| it as u8),
         is_redirected,
-        may_omit_text: false,
         listings,
         reports_reads,
     })

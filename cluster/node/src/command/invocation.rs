@@ -5,7 +5,6 @@ use std::borrow::Cow;
 use std::cell::Cell;
 
 use bytes::Bytes;
-use evenkeel_core::placement::catalog::VERSION_VALKEY_9;
 use evenkeel_core::placement::slots;
 use evenkeel_engine::limits::VALUE_SIZE_MAX;
 use evenkeel_wire::arguments::List;
@@ -97,12 +96,6 @@ impl<'a> Invocation<'a> {
     #[inline]
     pub(crate) fn has(&self, properties: Properties) -> bool {
         self.properties & properties != 0
-    }
-
-    /// Returns the cluster version that every member must support.
-    #[inline]
-    pub(crate) fn version_min(&self) -> u32 {
-        if self.has(COMPARES) { VERSION_VALKEY_9 } else { self.row.version_min }
     }
 
     /// Returns the key of a `GET`.

@@ -47,8 +47,6 @@ pub(super) enum Action {
 #[derive(Debug)]
 pub struct DataCommand {
     spec: Spec,
-    /// An older node cannot evaluate the command, so every member must support this cluster version.
-    pub(crate) version_min: u32,
     pub(super) properties: Properties,
     /// Runs when the command arrives, so its error aborts a transaction. A handler's error is one of
     /// the replies of `EXEC` instead.
@@ -87,11 +85,10 @@ pub(super) fn find_for(arguments: List<'_>) -> Option<&'static DataCommand> {
 
 impl DataCommand {
     /// Describes a command that needs the permission to write its keys if it writes, and else to read.
-    pub(super) const fn new(mut spec: Spec, version_min: u32, action: Action) -> DataCommand {
+    pub(super) const fn new(mut spec: Spec, action: Action) -> DataCommand {
         spec.permissions = if spec.has(FLAG_WRITE) { &[WRITE] } else { &[READ] };
         DataCommand {
             spec,
-            version_min,
             properties: 0,
             check: None,
             merge: None,
@@ -106,10 +103,6 @@ impl DataCommand {
 
     pub(super) const fn with(self, properties: Properties) -> DataCommand {
         DataCommand { properties: self.properties | properties, ..self }
-    }
-
-    pub(super) const fn since(self, version_min: u32) -> DataCommand {
-        DataCommand { version_min, ..self }
     }
 
     pub(super) const fn checked_by(self, check: Check) -> DataCommand {

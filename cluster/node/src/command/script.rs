@@ -37,14 +37,10 @@ pub struct Script {
     pub(super) seed: u32,
     /// A key of the shard in which a script without `KEYS` runs.
     pub(crate) routing_key: Option<Bytes>,
-    /// The reply to a command on collections, if the cluster version does not allow them.
-    pub(crate) collections_refusal: Option<String>,
     /// The number by which the client has selected the keyspace.
     pub(super) database: Option<u8>,
     /// The client sees the nodes as a Redis Cluster.
     pub(crate) is_redirected: bool,
-    /// All nodes can take the text from an earlier script of the same request.
-    pub(crate) may_omit_text: bool,
     pub(super) listings: Vec<Listing>,
     /// The client needs `ScriptReply::reads`.
     pub reports_reads: bool,
@@ -59,7 +55,7 @@ pub struct ScriptReply {
     pub denial: Option<String>,
     /// The messages to publish, now that the writes are committed.
     pub publications: Vec<Publication>,
-    /// If there are any, the time of the script. Releases before 0.3.0 send neither this nor `reads`.
+    /// If there are any, the time of the script.
     pub time_us: u64,
     /// The keys of its read commands.
     pub reads: BTreeSet<Bytes>,
@@ -75,8 +71,7 @@ pub fn check_syntax(source: &Source) -> Result<(), Reply> {
     evenkeel_lua::check_syntax(source, &evenkeel_lua::Budget::start())
 }
 
-/// Waits while the compiler, or scripts below cluster version 4, have used up their share of the
-/// thread's time. Other scripts take turns as `long_work`.
+/// Waits while the compiler has used up its share of the thread's time. Scripts take turns as `long_work`.
 pub async fn wait_for_turn() {
     while let Some(pause) = evenkeel_lua::pause() {
         runtime::sleep(pause).await;
@@ -113,10 +108,8 @@ impl Script {
             rights: rights.into(),
             seed,
             routing_key: None,
-            collections_refusal: None,
             database: None,
             is_redirected: false,
-            may_omit_text: false,
             listings: Vec::new(),
             reports_reads: false,
         }

@@ -39,7 +39,7 @@ pub enum Statement {
     /// Its reply is the key's watch token after the transaction; see `fill_in_tokens`. A
     /// transaction that starts with this only reads.
     Token(Bytes),
-    /// Its reply is the transaction's time; see `ScriptClock`. Needs cluster version 4, like the next.
+    /// Its reply is the transaction's time; see `ScriptClock`.
     Time,
     /// Sets `Change::origin` for the statements that follow. The last one must set 0, because transactions may be
     /// joined.
@@ -86,14 +86,9 @@ impl Transaction {
         let mut buffer = Buffer::new(environment);
         let destination = environment.destination;
 
-        let start = || {
-            Budget::start_with(
-                environment.view.chunking().allows_long_work().then_some(long_work::allows_long),
-            )
-        };
+        let start = || Budget::start_with(Some(long_work::allows_long));
         let mut budget = self.has_scripts().then(start);
         buffer.usage.is_timed = budget.is_some();
-        buffer.usage.allows_long_work = environment.view.chunking().allows_long_work();
         let mut rights = None;
 
         let replies = self.statements.iter().map(|statement| {

@@ -30,9 +30,6 @@ pub const SHARD_COUNT_MAX: u32 = 4096;
 /// Maximum number of nodes in a cluster. Each shard has replicas on up to three of them.
 pub const NODE_COUNT_MAX: usize = 128;
 
-/// Maximum number of nodes below `VERSION_PROFILES`.
-pub(crate) const NODE_COUNT_MAX_OLD: usize = 7;
-
 /// Default for `NodeConfig::history_max`, which takes 24 MiB.
 pub const HISTORY_MAX: usize = 2 << 20;
 

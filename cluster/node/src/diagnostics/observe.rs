@@ -188,17 +188,6 @@ thread_local! {
     static IGNORED: RefCell<std::collections::BTreeSet<u32>> = RefCell::default();
     static IS_DEFAULT_ON_RAFT: Cell<bool> = const { Cell::new(false) };
     static INITIAL_VERSION: Cell<u32> = const { Cell::new(VERSION_SUPPORTED) };
-    static SENDS_LIVE_COPIES: Cell<bool> = const { Cell::new(true) };
-}
-
-/// Makes this thread's nodes send snapshots as they do to and from releases that have no live copies.
-/// Has no effect without the feature `planted-bugs`.
-pub fn disable_live_copies() {
-    SENDS_LIVE_COPIES.set(false);
-}
-
-pub(crate) fn sends_live_copies() -> bool {
-    !cfg!(feature = "planted-bugs") || SENDS_LIVE_COPIES.get()
 }
 
 /// Makes this thread's nodes bootstrap at an older cluster version, as an earlier release would have.

@@ -33,7 +33,7 @@ pub enum Event {
     /// These decisions are no longer needed.
     #[prost(message, tag = "6")]
     Forgotten(Ids),
-    /// Adds to `Intent::extensions`. Needs cluster version 4.
+    /// Adds to `Intent::extensions`.
     #[prost(message, tag = "7")]
     Extended(Extension),
     /// The entry has the writes of a committed intent, whose last extension takes their place.

@@ -70,13 +70,11 @@ pub trait View {
     }
 }
 
-/// What the keyspace and the cluster version allow for values with chunks.
+/// What a view allows for values with chunks.
 #[derive(Debug, Default, Clone, Copy)]
 pub struct Chunking {
     pub(crate) collections: bool,
     pub(crate) strings: bool,
-    /// With `strings`, they can grow beyond `STRING_SIZE_MAX`.
-    pub(crate) sparse_strings: bool,
     /// A small collection is stored without trees.
     pub(crate) compact: bool,
     /// With `collections`, a node of a tree gets an index when it is written.
@@ -97,10 +95,20 @@ pub struct Chunking {
 }
 
 impl Chunking {
-    /// Returns whether the cluster version is one at which the watchdog runs.
-    pub(crate) fn allows_long_work(self) -> bool {
-        self.garbage || self.tables
-    }
+    pub(crate) const IN_MEMORY: Chunking =
+        Chunking { garbage: false, tables: true, ..Chunking::IN_LOG };
+    pub(crate) const IN_LOG: Chunking = Chunking {
+        collections: true,
+        strings: true,
+        compact: true,
+        indexes: true,
+        garbage: true,
+        copies: false,
+        combines: false,
+        tables: false,
+        splices: false,
+        shard_count: 0,
+    };
 }
 
 /// The state of a key in a `View`.

@@ -136,9 +136,7 @@ impl Evictor {
                 held_groups().into_iter().map(|group| (group, self.mark_of(group))).collect()
             });
 
-            if let Some(bytes_max) =
-                gauge.capacity_to_report(self.snapshot_receiver.has_lacked_space())
-            {
+            if let Some(bytes_max) = gauge.capacity_to_report() {
                 self.report_capacity(&held_groups(), bytes_max);
             }
             // The other replicas keep the shard at its usual size, and this one cannot tell its oldest keys yet.

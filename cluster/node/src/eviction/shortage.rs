@@ -209,8 +209,8 @@ impl<'a> Gauge<'a> {
 
     /// Returns the bytes that the caches may have on this node, about once a second while it lacks the space to
     /// follow its leaders.
-    pub(super) fn capacity_to_report(&mut self, snapshot_lacks_space: bool) -> Option<u64> {
-        let is_blocked = snapshot_lacks_space || !self.quota.has_space_for_put();
+    pub(super) fn capacity_to_report(&mut self) -> Option<u64> {
+        let is_blocked = !self.quota.has_space_for_put();
         self.no_space_to_follow.has_lasted(is_blocked).then(|| self.disk().part(TARGET_PERCENT))
     }
 

@@ -11,7 +11,6 @@ use std::rc::Rc;
 use bytes::Bytes;
 use evenkeel_core::consensus::ReplicaId;
 use evenkeel_core::placement::PlacementMap;
-use evenkeel_core::placement::catalog::VERSION_GOSSIP;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::peer::membership::Message;
 use foca::State;
@@ -31,7 +30,7 @@ mod tests;
 #[derive(evenkeel_derive::Tables)]
 pub(crate) struct Gossip {
     peers: Rc<Peers>,
-    /// `None` while the cluster version is too low.
+    /// `None` until the first tick.
     detector: RefCell<Option<Detector>>,
     /// The members that were not alive at the last tick.
     failing: RefCell<BTreeMap<ReplicaId, Liveness>>,
@@ -55,12 +54,9 @@ impl Gossip {
         let own = self.peers.replica();
         let mut detector = self.detector.borrow_mut();
         let others = map.nodes().iter().filter(|node| node.replica != own);
-        if VERSION_GOSSIP <= map.catalog().version() {
-            let detector =
-                detector.get_or_insert_with(|| Detector::new(own, runtime::random_u64()));
-            self.send(detector.tick(others.clone().map(|node| node.replica).collect()));
-        }
-        let states = detector.as_ref().map(Detector::states).unwrap_or_default();
+        let detector = detector.get_or_insert_with(|| Detector::new(own, runtime::random_u64()));
+        self.send(detector.tick(others.clone().map(|node| node.replica).collect()));
+        let states = detector.states();
         let mut failing = BTreeMap::new();
         for node in others {
             let state = states.get(&node.replica);

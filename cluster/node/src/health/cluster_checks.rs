@@ -172,7 +172,7 @@ impl ClusterChecks {
         if self.leaders.leader_of(number).is_some() || self.placement.is_dropped(number) {
             return false;
         }
-        // A node of release 0.1.0 does not report its leaderships, so it may be the leader.
+        // A node whose report has not arrived may be the leader.
         let may_lead = |voter: &ReplicaId| {
             self.peers.is_responsive(*voter) && !self.leaders.has_report_from(*voter)
         };

@@ -2,7 +2,7 @@
 //!
 //! Consensus tells a node only the leaders of the groups in which it has a replica. Each node
 //! therefore sends its peers an unrequested `StatusReply` with the groups that it leads, once a
-//! second and whenever they change. Release 0.1.0 ignores these reports and sends none.
+//! second and whenever they change.
 //!
 //! **Invariant.** A report counts only while it is recent and its sender is responsive. If two
 //! nodes claim a group, the higher ballot wins.

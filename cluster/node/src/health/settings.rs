@@ -1,7 +1,7 @@
 //! Compares the settings that must be the same on all nodes.
 //!
 //! Once a second, each node sends a `NodeMessage::Settings` to the peers that report their
-//! leaderships, which release 0.1.0 does not. The names `summary` and `health` carry the node's
+//! leaderships. The names `summary` and `health` carry the node's
 //! load and health, and are not compared.
 //!
 //! **Invariant.** Only names that both nodes know are compared, so a later release can add names.

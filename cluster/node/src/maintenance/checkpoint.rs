@@ -228,11 +228,8 @@ impl Checkpointer {
             let may_finish_receiving = is_receiving && !is_hasty && !self.quota.is_low_on_space();
             let is_within_limit = polls < polls_max || may_finish_receiving;
             // Waiting is useless when the log is out of space: no entry is accepted, so none would
-            // be applied. The same holds while a needed snapshot waits for the space that this
-            // checkpoint frees.
-            let may_wait = is_within_limit
-                && !self.quota.is_out_of_space()
-                && !self.snapshot_receiver.needs_space();
+            // be applied.
+            let may_wait = is_within_limit && !self.quota.is_out_of_space();
             if self.is_quiet() || !may_wait || self.context.is_stopping() {
                 break;
             }

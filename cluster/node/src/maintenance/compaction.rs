@@ -96,11 +96,11 @@ impl Compactor {
 
             self.quota.size_reserve();
             let corrupt_segments = self.storage.damage().corrupt_segments();
-            let plan = self.snapshot_receiver.plan_compaction(&corrupt_segments).or_else(|| {
+            let plan = {
                 let engine = self.storage.engine();
                 let store = self.storage.all_stores();
                 planner.plan(&engine, store, &corrupt_segments, self.quota.reserved_bytes())
-            });
+            };
             let plan = match plan {
                 _ if self.quota.is_blocked_by_open_segment() => self.close_open_segment(),
                 Some(plan) => plan,
@@ -153,7 +153,6 @@ impl Compactor {
     /// Runs one cycle. Returns whether it freed no space, or `None` if the node is stopping.
     async fn cycle(&self, plan: Plan) -> Option<bool> {
         let before = self.baseline_headroom();
-        let is_for_snapshot = self.snapshot_receiver.needs_space();
         let granted_before = self.storage.engine().granted_space();
         let written = || self.storage.engine().status().chunk_bytes;
         let written_before = written();
@@ -180,9 +179,6 @@ impl Compactor {
         let has_shrunk = self.storage.engine().granted_space() < granted_before;
         let has_gained =
             |taken: u64| before < self.effective_headroom().saturating_add(taken) || has_shrunk;
-        if is_for_snapshot && !has_gained(0) {
-            self.snapshot_receiver.note_failed_cycle();
-        }
 
         self.log_cycle("finished", &[]);
         self.last_cycle.set((written(), before.max(self.effective_headroom())));
@@ -197,7 +193,6 @@ impl Compactor {
     async fn pause_while_idle(&self, mut pause: Duration) {
         let is_wanted = || {
             self.storage.is_checkpoint_requested()
-                || self.snapshot_receiver.needs_space()
                 || self.quota.is_blocked_by_open_segment()
                 || self.context.is_stopping()
         };

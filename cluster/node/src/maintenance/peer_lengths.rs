@@ -6,11 +6,12 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
+use evenkeel_core::placement::catalog::VERSION_PEER_LENGTHS;
 use evenkeel_engine::Sequence;
 use evenkeel_engine::limits::RECORD_OVERHEAD_MAX;
 use evenkeel_runtime::clock::monotonic_us;
 
-use crate::context::{Feature, NodeContext, PLACEMENT_GROUP};
+use crate::context::{NodeContext, PLACEMENT_GROUP};
 use crate::placement::Placement;
 use crate::state_machine::MetaRecord;
 use crate::state_machine::meta_record::PeerLengths;
@@ -76,7 +77,7 @@ impl LengthRecorder {
                 lengths.sequences.push(sequence);
             }
         }
-        if lengths.replicas.is_empty() || !self.context.supports(Feature::PeerLengths) {
+        if lengths.replicas.is_empty() || !self.context.has_version(VERSION_PEER_LENGTHS) {
             return;
         }
 

@@ -7,7 +7,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use evenkeel_core::consensus::ReplicaId;
-use evenkeel_core::placement::catalog::{Consistency, ShardId, VERSION_RUNS};
+use evenkeel_core::placement::catalog::{Consistency, ShardId};
 use evenkeel_core::placement::slots;
 use evenkeel_core::probes::Probe;
 use evenkeel_engine::version::VersionSet;
@@ -57,10 +57,7 @@ impl MultiMaster {
     ) -> Option<Result<()>> {
         let slot = slots::slot(&write.key);
         let layout = self.layout_of(call, slot).ok()?;
-        if layout.is_moving
-            || !layout.is_member(self.context.replica())
-            || self.placement.map().catalog().version() < VERSION_RUNS
-        {
+        if layout.is_moving || !layout.is_member(self.context.replica()) {
             return None;
         }
         let (sender, receiver) = oneshot::channel();

@@ -6,9 +6,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use evenkeel_core::placement::catalog::{
-    Consistency, KeyspaceId, VERSION_MERGING_TTLS, VERSION_MERGING_TYPES, VERSION_RENEWALS,
-};
+use evenkeel_core::placement::catalog::{Consistency, KeyspaceId};
 use evenkeel_core::placement::slots;
 use evenkeel_core::planted::PlantedBug;
 use evenkeel_engine::ValueType;
@@ -101,13 +99,6 @@ pub(crate) fn needs_consensus(what: &str) -> Reply {
     ))
 }
 
-pub(super) fn needs_version(what: &str, version: u32) -> Reply {
-    ErrorKind::FailedPrecondition.reply(format_args!(
-        "{what} needs cluster version {version} in a multi-master keyspace: upgrade all nodes, and \
-         then run `evenkeel cluster upgrade`"
-    ))
-}
-
 /// Checks a key, and the value that is written to it.
 pub(super) fn check(key: &[u8], value_size: usize) -> Result<()> {
     if key.starts_with(RESERVED_PREFIX) {
@@ -156,26 +147,18 @@ impl MultiMaster {
     }
 
     pub(super) fn refusal(&self, command: &Invocation<'_>) -> Option<Reply> {
-        if command.has(MULTI_MASTER) && !command.has(CONDITIONAL) {
-            return None;
-        }
-        let has_plan = Plan::of(command).is_some();
-        let version =
-            if command.has(CONDITIONAL) { VERSION_MERGING_TTLS } else { VERSION_MERGING_TYPES };
-        if has_plan && version <= self.placement.map().catalog().version() {
+        if command.has(MULTI_MASTER) && !command.has(CONDITIONAL) || Plan::of(command).is_some() {
             return None;
         }
         let name = String::from_utf8_lossy(command.arguments.get(0).unwrap_or_default());
         let name = name.to_ascii_uppercase();
         let options = match name.as_str() {
             "MSETEX" => " with NX or XX",
-            _ if has_plan && command.has(CONDITIONAL) => " with a condition",
             _ if command.has(CONDITIONAL) => " with a condition or GET",
-            "ZADD" if !has_plan => " with NX, XX, GT or LT",
+            "ZADD" => " with NX, XX, GT or LT",
             _ => "",
         };
-        let what = name + options;
-        Some(if has_plan { needs_version(&what, version) } else { needs_consensus(&what) })
+        Some(needs_consensus(&(name + options)))
     }
 
     /// Concurrent reads of a key could ask different replicas, and the later one return the older value.
@@ -277,7 +260,7 @@ impl MultiMaster {
         let mut changes: BTreeMap<&[u8], (Option<Bytes>, u64)> = BTreeMap::new();
         for &Update { ref key, ref value, expires_at_ms, .. } in &writes {
             match value {
-                Some(_) if changes_only_ttl && self.has_renewals() => {
+                Some(_) if changes_only_ttl && !PlantedBug::RenewalRewritesValue.is_planted() => {
                     let read = view.by_key.pop_first().expect("the command has one key");
                     return Box::pin(self.renew(call, read, now_ms, expires_at_ms))
                         .await
@@ -334,12 +317,6 @@ impl MultiMaster {
         if let Some(replica) = self.replica(keyspace) {
             replica.count_read(exists(versions, now_ms));
         }
-    }
-
-    /// Below `VERSION_RENEWALS`, a change of the TTL has to write the value as a new version.
-    fn has_renewals(&self) -> bool {
-        VERSION_RENEWALS <= self.placement.map().catalog().version()
-            && !PlantedBug::RenewalRewritesValue.is_planted()
     }
 
     async fn read_all(

@@ -20,7 +20,7 @@ use futures_util::FutureExt;
 use super::{RESERVED_PREFIX, Result};
 use crate::command::transaction::Transaction;
 use crate::command::{OwnedInvocation, Statement};
-use crate::context::{Feature, NodeContext, Shards, keyspace_of};
+use crate::context::{NodeContext, Shards, keyspace_of};
 use crate::router::GroupClient;
 use crate::storage::{Hold, KeySpill, Storage};
 use crate::task::{Task, WriteClass};
@@ -72,10 +72,6 @@ impl LocalStore {
 
     pub(super) fn is_open(&self) -> bool {
         !self.context.is_stopping() && self.context.has_group(self.group)
-    }
-
-    pub(super) fn has_indexes(&self) -> bool {
-        self.context.supports(Feature::MergingIndexes)
     }
 
     /// Returns about how many deleted or expiring keys would fill the keyspace's memory.

@@ -13,7 +13,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use evenkeel_core::consensus::ReplicaId;
-use evenkeel_core::placement::catalog::{Consistency, VERSION_REBALANCER};
+use evenkeel_core::placement::catalog::Consistency;
 use evenkeel_core::placement::slots;
 use evenkeel_core::planted::PlantedBug;
 use evenkeel_core::probes::Probe;
@@ -223,10 +223,7 @@ impl Purger {
     /// compared with the tombstones.
     async fn has_former_writes(&self, layout: &Layout) -> bool {
         let confirmed = self.handed_over.borrow().get(&layout.shard.shard).copied().unwrap_or(0);
-        // Nodes of earlier releases cannot confirm it.
-        if confirmed == layout.generation
-            || self.node.placement.map().catalog().version() < VERSION_REBALANCER
-        {
+        if confirmed == layout.generation {
             return true;
         }
         let is_handed_over = self.is_handed_over(layout).await;
@@ -291,7 +288,6 @@ impl Purger {
             return false;
         }
         for other in nodes.into_iter().filter(|node| !layout.is_member(*node)) {
-            // A node of an earlier release refuses this until the deadline.
             let deadline = self.node.context.timeouts().after(self.node.heartbeats(8));
             let root = self.node.call(other, layout, hashes(&layout.slots, u16::MAX), deadline);
             if !root.await.is_ok_and(|root| root.numbers == [0]) {

@@ -432,8 +432,7 @@ impl Locked<'_> {
             let pages = stored_apart(&new);
             let encoded = match pages {
                 [] => new.encode(&floor),
-                _ if replica.store.has_indexes() => new.indexed_root().encode(&floor),
-                _ => new.root().encode(&floor),
+                _ => new.indexed_root().encode(&floor),
             };
             let class = self.reclaiming_class(&new, encoded.len()).unwrap_or(class);
             let value = (!new.siblings().is_empty()).then_some(encoded);

@@ -4,13 +4,13 @@
 use std::rc::Rc;
 
 use bytes::Bytes;
-use evenkeel_core::placement::catalog::{KeyspaceId, VERSION_MERGING_TTLS};
+use evenkeel_core::placement::catalog::KeyspaceId;
 use evenkeel_core::placement::slots;
 use evenkeel_wire::error::{ErrorKind, RequestError};
 use evenkeel_wire::reply::Reply;
 
 use super::MultiMaster;
-use super::commands::{needs_consensus, needs_version};
+use super::commands::needs_consensus;
 use super::typed::Plan;
 use crate::api::Execution;
 use crate::command::Statement;
@@ -60,8 +60,6 @@ impl MultiMaster {
             || transaction.keys().any(|it| Some(it) != first_key)
         {
             return Some(needs_consensus("a transaction on several keys"));
-        } else if self.placement.map().catalog().version() < VERSION_MERGING_TTLS {
-            return Some(needs_version("a transaction", VERSION_MERGING_TTLS));
         }
 
         if let Some(command) = transaction.commands().find(|command| Plan::of(command).is_none()) {

@@ -26,8 +26,7 @@ pub(crate) fn initial_map(cluster: &ClusterConfig) -> Result<PlacementMap, NodeE
     initial_map_at(cluster, observe::initial_version())
 }
 
-/// Like `initial_map`, for a cluster that was bootstrapped at this cluster version. For an initial
-/// member that starts late, that is the current version, because raising it needs every member.
+/// Like `initial_map`, for a cluster that was bootstrapped at this cluster version.
 pub(crate) fn initial_map_at(
     cluster: &ClusterConfig,
     version: u32,

@@ -19,9 +19,6 @@
 //! **Invariant.** No shard commits until every written key is locked on its primary and, outside the decider, is in
 //! an intent on its replicas. From then on, no client can get the old value of such a key unless the transaction
 //! aborts.
-//!
-//! At cluster version 4 there is no decider. The written keys are only *marked* on the replicas, and a key whose
-//! outcome is in doubt is deleted.
 
 pub(crate) use self::coordinator::CacheCoordinator;
 pub(super) use self::decisions::Decisions;

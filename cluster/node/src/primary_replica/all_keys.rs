@@ -7,6 +7,7 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
+use evenkeel_core::placement::catalog::VERSION_WHOLE_KEYSPACE;
 use evenkeel_wire::reply::Reply;
 
 use super::call::ShardWork;
@@ -18,7 +19,7 @@ use crate::cache::no_key_range_error;
 use crate::command::scan::Place;
 use crate::command::scatter::Plan;
 use crate::command::{AllKeys, OwnedInvocation};
-use crate::context::{Feature, now};
+use crate::context::now;
 use crate::request::all_keys::{self, ShardReader};
 use crate::request::pipeline::{Caller, Kind, PipelineOrder, Slots};
 use crate::request::split::to_completion;
@@ -55,7 +56,7 @@ impl Dispatcher {
 
     /// Deletes all keys of a keyspace. The future must not be dropped.
     pub(super) async fn flush(self: &Rc<Self>, keyspace: &Keyspace, caller: &Caller) -> Reply {
-        if keyspace.shard_count() == 1 || !self.host.context.supports(Feature::WholeKeyspace) {
+        if keyspace.shard_count() == 1 || !self.host.context.has_version(VERSION_WHOLE_KEYSPACE) {
             return self.flush_shards(keyspace, caller).await;
         }
 
@@ -94,7 +95,7 @@ impl ShardReader for Reader<'_> {
     async fn while_paused(&self, read: impl AsyncFn() -> Reply) -> Reply {
         let Reader { this, keyspace, caller } = self;
         let may_lock =
-            !this.calls.redirects() && this.host.context.supports(Feature::WholeKeyspace);
+            !this.calls.redirects() && this.host.context.has_version(VERSION_WHOLE_KEYSPACE);
         if !may_lock || !caller.order.needs_pause() {
             return read().await;
         }

@@ -23,11 +23,11 @@ use super::work::Work;
 use crate::api::{Execution, Started, Ticket};
 use crate::command::scatter::Plan;
 use crate::command::{Invocation, OwnedInvocation};
-use crate::context::{Feature, group_of, now};
+use crate::context::{group_of, now};
+use crate::evaluation::STRING_SIZE_MAX;
 use crate::protocol_events::Subject;
 use crate::request::pipeline::{Caller, Entry, Kind, Permit, PipelineOrder, Slots};
 use crate::request::split::{self, Division};
-use crate::types::string::string_size_max;
 
 /// Gets the commands of this node's clients executed.
 #[derive(evenkeel_derive::Tables)]
@@ -53,8 +53,7 @@ impl Dispatcher {
             return self.execute_on_all_keys(keyspace, command.into_owned(), order).into();
         }
         if command.is_write() {
-            let size_max = string_size_max(self.host.context.supports(Feature::ChunkTables));
-            if let Some(error) = command.check_string_size(size_max) {
+            if let Some(error) = command.check_string_size(STRING_SIZE_MAX) {
                 return Started::Done(error);
             }
             expect_values(&keyspace, command);

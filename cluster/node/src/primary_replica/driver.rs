@@ -32,8 +32,6 @@ impl PrimaryReplica {
                 host.placement.compare_maps(from, name, heartbeat.map_epoch);
                 host.step(Input::Heartbeat(from, messages::decode_heartbeat(heartbeat)));
             }
-            // From an earlier release.
-            Message::Batch(batch) => replica::on_batch(host, from, batch, u64::MAX),
             Message::ValueSize(size) => host.value_sizes.on_report(host, from, size),
             Message::Relayed(relayed) => self.on_relayed(from, relayed),
             Message::Proposal(command) => self.proposer.on_proposal(from, &command),
@@ -45,7 +43,7 @@ impl PrimaryReplica {
     fn on_relayable(&self, from: ReplicaId, last_hop: ReplicaId, message: Message) {
         let host = &*self.host;
         match message {
-            Message::BatchAtEpoch(batch, epoch) => replica::on_batch(host, from, batch, epoch),
+            Message::Batch(batch) => replica::on_batch(host, from, batch),
             Message::Ack(ack) => {
                 if host.map_epoch.get() < ack.map_epoch {
                     host.placement.compare_maps(from, &host.placement.name_of(from), ack.map_epoch);
@@ -53,10 +51,7 @@ impl PrimaryReplica {
                 host.on_ack(from, messages::decode_ack(ack));
             }
             Message::MissingTables(missing) => host.on_missing_tables(from, &missing),
-            Message::Requests(requests) => self.server.on_requests(from, last_hop, requests, None),
-            Message::RepeatableRequests(requests, settled_below) => {
-                self.server.on_requests(from, last_hop, requests, Some(settled_below));
-            }
+            Message::Requests(requests) => self.server.on_requests(from, last_hop, requests),
             Message::Responses(responses) => self.remote.on_responses(from, responses),
             _ => tracing::debug!("ignored an unexpected frame"),
         }

@@ -8,7 +8,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use evenkeel_core::placement::catalog::{CatalogCommand, Change, VERSION_KEYSPACES};
+use evenkeel_core::placement::catalog::{CatalogCommand, Change};
 use evenkeel_core::primary_replica::Input;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::error::ErrorKind;
@@ -56,13 +56,9 @@ impl FlushAll {
         })
     }
 
-    /// Clears every in-memory keyspace on every node that has not failed. At cluster version 1 it
-    /// does nothing, because the other nodes may not understand it.
+    /// Clears every in-memory keyspace on every node that has not failed.
     pub(crate) async fn run(&self, order: &PipelineOrder) -> Reply {
         self.host.refresh();
-        if self.host.placement.map().catalog().version() < VERSION_KEYSPACES {
-            return Reply::OK;
-        }
 
         let Some(count) = self.count_flush().await else {
             return ErrorKind::Incomplete.reply(

@@ -20,7 +20,7 @@ use super::call::SlicedCommand;
 use super::host::Host;
 use super::outbox::{FRAME_BYTES, find_or_push, send_frame};
 use super::replies::IN_DOUBT;
-use crate::context::{Deadline, Feature, now, shard_of};
+use crate::context::{Deadline, now, shard_of};
 use crate::encoding;
 use crate::request::pipeline::{ReadTarget, SlicedRead};
 use crate::router::Router;
@@ -220,9 +220,7 @@ impl RemotePrimaries {
     pub(super) fn send_frames(&self) {
         let host = &self.host;
         for RequestFrame { to, ids, mut frame, has_reads } in self.frames.take() {
-            if host.context.supports(Feature::Receipts) {
-                frame.set_settled_below(self.settled_below());
-            }
+            frame.set_settled_below(self.settled_below());
             let next = host.relay_to(to, now()).unwrap_or(to);
             if !send_frame(&host.peers, host.me.node, next, to, frame) {
                 let unsent = ids.iter().filter_map(|id| self.in_flight.remove(*id));
@@ -369,8 +367,7 @@ impl RemotePrimaries {
     /// Registers the request that was last added to a frame. It has `size` bytes.
     #[inline(always)]
     fn await_response(&self, recipient: Recipient, kind: RequestKind, size: usize, cap_us: u64) {
-        let leaves_receipt =
-            kind == RequestKind::Write && self.host.context.supports(Feature::Receipts);
+        let leaves_receipt = kind == RequestKind::Write;
         let is_cheap_to_repeat = kind == RequestKind::Read || leaves_receipt && size < FRAME_BYTES;
 
         let timeouts = self.host.context.timeouts();

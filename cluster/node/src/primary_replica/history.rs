@@ -17,7 +17,6 @@ use super::keyspace::Keyspace;
 use super::receipts::{Lookup, Origin, for_each_entry};
 use super::replies::{Executed, unanswered};
 use super::waiting::NotExecuted;
-use crate::context::Feature;
 use crate::encoding;
 
 impl Host {
@@ -80,15 +79,12 @@ impl Host {
     pub(super) fn copy_history(&self, keyspace: &Keyspace, id: ShardId, to: ReplicaId) {
         let mut outbox = self.outbox.borrow_mut();
         let mut send = |entry: &Entry<'_>| outbox.add_entry(to, id.keyspace, entry);
-        if let Some(since_epoch) = keyspace.history_start(id.shard)
-            && self.context.supports(Feature::Receipts)
-        {
+        if let Some(since_epoch) = keyspace.history_start(id.shard) {
             send(&Entry::History { shard: id.shard, since_epoch });
         }
         keyspace.receipts().copy(id.shard, &mut send);
         keyspace.intents().copy(id.shard, &mut send);
         keyspace.decisions().entries(id.shard).for_each(|decision| send(&decision));
-        keyspace.participations().marks(id.shard).for_each(|mark| send(&mark));
     }
 
     /// Continues the history of each shard that this node has become the primary of, or begins one.

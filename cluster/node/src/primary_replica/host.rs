@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use evenkeel_core::consensus::{Micros, ReplicaId};
 use evenkeel_core::placement::catalog::{
-    CatalogCommand, Change, KeyspaceId, Mode, Primary, Shard, ShardId, VERSION_CACHE,
+    CatalogCommand, Change, KeyspaceId, Mode, Primary, Shard, ShardId,
 };
 use evenkeel_core::placement::slots;
 use evenkeel_core::primary_replica::{Effect, Input, Process, Replicator, Round, SavedCopies};
@@ -190,11 +190,6 @@ impl Host {
     pub(super) fn keyspace(&self, id: KeyspaceId) -> Option<Rc<Keyspace>> {
         self.refresh();
         self.keyspaces.borrow().get(&id).cloned()
-    }
-
-    /// Returns whether every member supports `VERSION_CACHE`.
-    pub(super) fn is_upgraded(&self) -> bool {
-        VERSION_CACHE <= self.placement.map().catalog().version()
     }
 
     /// Prefetches the keys of a frame, each given with its keyspace id. Only one keyspace is

@@ -76,7 +76,7 @@ impl Host {
             && (store.memory_bytes_max() / 4 <= store.bytes_used()
                 || keyspace.cache().is_pool_short());
         drop(store);
-        if may_evict && shard.has_followers && shard.accepts_writes && self.is_upgraded() {
+        if may_evict && shard.has_followers && shard.accepts_writes {
             self.add_touch(keyspace, keyspace.shard_of(slot), slot, key);
         }
     }

@@ -1,19 +1,16 @@
-//! What a replica receives over several entries: changes and copies of chunk tables, large writes, and
-//! transactions across shards.
+//! What a replica receives over several entries: changes and copies of chunk tables, and large writes.
 //!
 //! **Invariant.** A root is stored only with a table that is equal to the primary's. Otherwise its key is
 //! deleted.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use evenkeel_core::placement::slots;
 use evenkeel_core::planted::PlantedBug;
 use evenkeel_core::probes::Probe;
 use evenkeel_engine::store::{ChunkTable, Store};
 use evenkeel_wire::peer::primary_replica::TableChange;
 
 use crate::cache::edit_table;
-use crate::protocol_events::ProtocolEvent;
 
 /// The state for one keyspace.
 #[derive(Default, evenkeel_derive::Tables)]
@@ -26,8 +23,6 @@ pub(super) struct Incoming {
     lacks_kept_table: bool,
     /// The parts of each shard's large write.
     parts: BTreeMap<u16, Vec<Vec<u8>>>,
-    /// The keys of each shard that each prepared transaction writes.
-    marks: BTreeMap<(u16, u64), Vec<Vec<u8>>>,
 }
 
 impl Incoming {
@@ -102,14 +97,6 @@ impl Incoming {
         if is_last { self.parts.remove(&shard) } else { Some(Vec::new()) }
     }
 
-    pub(super) fn mark(&mut self, shard: u16, transaction: u64, key: &[u8]) {
-        self.marks.entry((shard, transaction)).or_default().push(key.to_vec());
-    }
-
-    pub(super) fn unmark(&mut self, shard: u16, transaction: u64) {
-        self.marks.remove(&(shard, transaction));
-    }
-
     pub(super) fn lacks_kept_table(&self) -> bool {
         self.lacks_kept_table
     }
@@ -131,15 +118,6 @@ impl Incoming {
     /// Drops what will not be completed, because the shard is cleared or has another primary.
     pub(super) fn abandon(&mut self, store: &mut Store, shard: u16) {
         self.parts.remove(&shard);
-        for key in
-            self.marks.extract_if((shard, 0)..=(shard, u64::MAX), |_, _| true).flat_map(|it| it.1)
-        {
-            Probe::MarkedKeyDeleted.reach();
-            ProtocolEvent::KeyInDoubt(&key).emit();
-            if !PlantedBug::MarkedKeysKept.is_planted() {
-                store.remove(slots::slot(&key), &key);
-            }
-        }
         self.copies.extract_if(.., |_, of| *of == shard).for_each(|(id, _)| store.remove_table(id));
     }
 }

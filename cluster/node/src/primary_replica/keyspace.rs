@@ -209,9 +209,9 @@ impl Keyspace {
         self.decisions.borrow_mut()
     }
 
-    /// Returns the number of a shard's keys that prepared transactions have in intents or have marked.
+    /// Returns the number of a shard's keys that prepared transactions have in intents.
     pub(super) fn prepared_key_count(&self, shard: u16) -> usize {
-        self.participations().marks(shard).count() + self.intents().key_count(shard)
+        self.intents().key_count(shard)
     }
 
     /// Returns whether the outcome of a transaction waits for its shard to take a write.

@@ -13,7 +13,6 @@ use evenkeel_core::probes::Probe;
 use evenkeel_wire::peer::primary_replica::{Entry, TableChange};
 
 use super::host::Host;
-use crate::context::Feature;
 use crate::diagnostics::buggify::{BuggifyPoint, buggify_at};
 
 /// A part ends with the entry that reaches this size, in bytes.
@@ -84,7 +83,7 @@ impl Host {
     pub(super) fn send_write(&self, id: ShardId) {
         assert!(!self.large_writes.borrow().has(id), "a write waits for all parts of a large one");
         let WriteEntries { full, last } = &mut *self.write_entries.borrow_mut();
-        if full.len() < PART_COUNT_MIN || !self.context.supports(Feature::WritesInParts) {
+        if full.len() < PART_COUNT_MIN {
             let mut outbox = self.outbox.borrow_mut();
             for to in self.core.borrow().followers(id) {
                 full.iter().for_each(|part| outbox.add_encoded(to, part));

@@ -38,11 +38,11 @@ pub(super) fn decode_heartbeat(heartbeat: wire::Heartbeat) -> Heartbeat {
 
 pub(super) fn encode_batch(batch: Batch, entries: Bytes, map_epoch: u64) -> Message {
     let Batch { sender, receiver, previous, round } = batch;
-    Message::BatchAtEpoch(wire::Batch { sender, receiver, previous, round, entries }, map_epoch)
+    Message::Batch(wire::Batch { sender, receiver, previous, round, entries, map_epoch })
 }
 
 pub(super) fn decode_batch(batch: wire::Batch) -> (Batch, Bytes) {
-    let wire::Batch { sender, receiver, previous, round, entries } = batch;
+    let wire::Batch { sender, receiver, previous, round, entries, .. } = batch;
     (Batch { sender, receiver, previous, round }, entries)
 }
 

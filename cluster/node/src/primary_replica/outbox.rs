@@ -16,8 +16,7 @@ use crate::transport::Peers;
 /// A round ends early when one of its frames reaches this size, in bytes.
 pub(super) const FRAME_BYTES: usize = 128 * 1024;
 
-/// A batch takes no more entries beyond this size, in bytes. Only a large transaction below
-/// cluster version 4 gets there. The batch is then dropped, and the replica sees a gap.
+/// A batch takes no more entries beyond this size, in bytes. The batch is then dropped, and the replica sees a gap.
 const BATCH_BYTES_MAX: usize = FRAME_BODY_SIZE_MAX - 1024;
 
 /// The batches that follow a gap each report it. They cause one resend in this time, which lets that one arrive.

@@ -23,7 +23,7 @@ use super::work::Work;
 use crate::cache::{Scope, salt_token};
 use crate::command::transaction::Transaction;
 use crate::command::{AllKeys, Invocation};
-use crate::context::{Feature, now};
+use crate::context::now;
 use crate::protocol_events::Subject;
 use crate::request::pipeline::PipelineOrder;
 use crate::state_machine::key_scan;
@@ -322,9 +322,7 @@ impl Executor {
 
         if let Some(key) = effects.foreign_key.as_ref().filter(|key| is_in_shard(key)) {
             return Err(NotExecuted::Locked(KeyId::of(key)));
-        } else if effects.foreign_key.is_some()
-            && self.host.context.supports(Feature::CacheTransactions)
-        {
+        } else if effects.foreign_key.is_some() {
             return Ok(Executed::at_once(reply));
         } else if !serving.has_followers {
             Host::keep_receipt(keyspace, id, origin.filter(|_| is_write), &reply, |_| ());

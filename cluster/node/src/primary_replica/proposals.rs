@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use evenkeel_core::consensus::ReplicaId;
-use evenkeel_core::placement::catalog::{CatalogCommand, Change, VERSION_KEYSPACES};
+use evenkeel_core::placement::catalog::{CatalogCommand, Change};
 use evenkeel_core::primary_replica::Input;
 use evenkeel_core::probes::Probe;
 use evenkeel_runtime as runtime;
@@ -42,12 +42,11 @@ impl Proposer {
     }
 
     /// Starts the core once this node has every change of the map that was committed before this
-    /// process started, and the cluster version allows its frames.
+    /// process started.
     pub(super) async fn confirm_map(self: Rc<Self>) {
         let mut commit = None;
         while !self.host.context.is_closing() {
-            let is_enabled = VERSION_KEYSPACES <= self.host.placement.map().catalog().version();
-            if is_enabled && commit.is_none() {
+            if commit.is_none() && !self.host.context.awaits_raise() {
                 let reply = self.client.call(PLACEMENT_GROUP, Task::ReadIndex).await;
                 commit = ReadIndex::decode(&reply).map(|read_index| read_index.commit);
             }
@@ -120,7 +119,7 @@ impl Proposer {
 
     fn relay(&self, command: &CatalogCommand) {
         let peers = self.host.heard_peers();
-        if self.host.is_upgraded() && !peers.is_empty() {
+        if !peers.is_empty() {
             let peer = peers[runtime::random_u64() as usize % peers.len()];
             self.host.peers.send_primary_replica(peer, &Message::Proposal(command.encode().into()));
         }

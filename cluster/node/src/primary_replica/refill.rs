@@ -97,7 +97,7 @@ impl Host {
             id.keyspace,
             &Entry::put(key, value, value_type.to_byte(), found.expires_at_ms),
         );
-        if store.is_hot(slot, key) && self.is_upgraded() {
+        if store.is_hot(slot, key) {
             (0..TOUCH_COUNT).for_each(|_| outbox.add_entry(to, id.keyspace, &Entry::Touch { key }));
         }
     }

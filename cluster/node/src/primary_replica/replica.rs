@@ -18,8 +18,8 @@ use super::receipts::Origin;
 use crate::context::now;
 use crate::protocol_events::{ProtocolEvent, StreamEvent};
 
-/// `map_epoch` is that of the sender's map.
-pub(super) fn on_batch(host: &Host, from: ReplicaId, batch: wire::Batch, map_epoch: u64) {
+pub(super) fn on_batch(host: &Host, from: ReplicaId, batch: wire::Batch) {
+    let map_epoch = batch.map_epoch;
     let (batch, entries) = messages::decode_batch(batch);
     if !are_valid(&entries, false) {
         return tracing::warn!("a peer sent a malformed replication batch");
@@ -97,7 +97,7 @@ fn apply(host: &Host, keyspace: &Keyspace, from: Process, map_epoch: u64, entry:
         }
         Entry::Refill { shard, epoch } => {
             host.step(Input::Refill(from, keyspace.shard(shard), epoch));
-            // A primary below cluster version 5 sends no `History`.
+            // A `History` follows only if the primary has one.
             if host.core.borrow().follows(keyspace.shard(shard), from) {
                 keyspace.extend_history(shard, keyspace.epoch_of(shard));
             }
@@ -118,14 +118,7 @@ fn apply_to_history(keyspace: &Keyspace, entry: Entry<'_>, follows: impl Fn(Shar
         Entry::History { shard, since_epoch } if follows(shard) => {
             keyspace.extend_history(shard, since_epoch);
         }
-        Entry::Mark { key, transaction } => {
-            let shard = keyspace.shard_of(slots::slot(key)).shard;
-            if follows(shard) {
-                keyspace.incoming().mark(shard, transaction, key);
-            }
-        }
-        Entry::Unmark { shard, transaction } if follows(shard) => {
-            keyspace.incoming().unmark(shard, transaction);
+        Entry::EndIntent { shard, transaction } if follows(shard) => {
             keyspace.intents().remove_copy(shard, transaction);
         }
         Entry::Intent { shard, transaction, piece } if follows(shard) => {

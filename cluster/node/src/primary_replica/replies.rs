@@ -16,7 +16,7 @@ use evenkeel_wire::reply::Reply;
 use super::outbox::{FRAME_BYTES, find_or_push, send_frame};
 use super::uncommitted::{Held, Recipient, Uncommitted};
 use super::wakeup::Wakeup;
-use crate::context::{Feature, NodeContext, Outlook, PLACEMENT_GROUP};
+use crate::context::{NodeContext, Outlook, PLACEMENT_GROUP};
 use crate::encoding;
 use crate::evaluation::REPLY_SIZE_MAX;
 use crate::placement::Placement;
@@ -214,7 +214,7 @@ impl Replies {
             // Another node can ask the shard's next primary.
             match held.recipient {
                 Recipient::Peer(to, id) if !held.is_write => self.refuse(to, id),
-                Recipient::Peer(to, id) if self.context.supports(Feature::Receipts) => {
+                Recipient::Peer(to, id) => {
                     self.add_response(to, id, IN_DOUBT);
                 }
                 recipient => self.deliver(recipient, unanswered(held.is_write)),

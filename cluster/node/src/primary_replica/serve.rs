@@ -59,16 +59,10 @@ impl Server {
     }
 
     /// With `settled_below`, the writes leave receipts.
-    pub(super) fn on_requests(
-        &self,
-        from: ReplicaId,
-        last_hop: ReplicaId,
-        requests: Requests,
-        settled_below: Option<u64>,
-    ) {
+    pub(super) fn on_requests(&self, from: ReplicaId, last_hop: ReplicaId, requests: Requests) {
         let replies = &self.host.replies;
         replies.record_hop(from, last_hop);
-        let Requests { run_id, requests } = requests;
+        let Requests { run_id, requests, settled_below } = requests;
         let keys =
             requests.iter().filter_map(|it| Some((it.keyspace as u16, &it.arguments.get(1)?[..])));
         self.host.prefetch(keys);

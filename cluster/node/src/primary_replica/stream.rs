@@ -17,7 +17,7 @@ use super::host::Host;
 use super::keyspace::Keyspace;
 use super::outbox::Repair;
 use super::replies::Executed;
-use crate::context::{Feature, now};
+use crate::context::now;
 use crate::protocol_events::{ProtocolEvent, Subject, has_listener};
 
 /// Writes wait while a replica has not acknowledged this many bytes.
@@ -42,8 +42,7 @@ impl Host {
 
     /// Sends a batch or a reply to one, through a third node if the link is broken.
     pub(super) fn send_in_stream(&self, to: ReplicaId, message: &Message, now: Micros) {
-        let relay =
-            self.relay_to(to, now).filter(|_| self.context.supports(Feature::ResentBatches));
+        let relay = self.relay_to(to, now);
         match relay {
             Some(relay) => {
                 self.peers.send_primary_replica(relay, &message.to_relayed(self.me.node.0, to.0))
@@ -58,7 +57,7 @@ impl Host {
         let is_own = ack.sender == self.me.run_id && !ack.is_gap;
         let repair =
             is_own.then(|| self.outbox.borrow_mut().repair(from, ack.round, now)).flatten();
-        match repair.filter(|_| self.context.supports(Feature::ResentBatches)) {
+        match repair {
             Some(Repair::Resend(batches)) => {
                 Probe::BatchesResent.reach();
                 batches.iter().for_each(|batch| self.send_in_stream(from, batch, now));

@@ -1,7 +1,4 @@
-//! `EXEC` and `WATCH`. A transaction over several shards gets a coordinator. Below cluster version 4, it runs as
-//! one transaction in each shard.
-//!
-//! **Invariant.** A transaction that has watched keys is never split.
+//! `EXEC` and `WATCH`. A transaction over several shards gets a coordinator.
 
 use std::rc::Rc;
 
@@ -14,21 +11,18 @@ use evenkeel_wire::reply::Reply;
 
 use super::call::{ShardWork, dropped};
 use super::dispatch::Dispatcher;
-use super::keyspace::Keyspace;
-use super::parts::merge;
 use super::value_sizes::expect_values;
 use super::work::Work;
 use crate::api::Execution;
-use crate::command::scatter::{CROSS_SLOT, Plan};
+use crate::command::scatter::CROSS_SLOT;
 use crate::command::transaction::Transaction;
 use crate::command::{Invocation, OwnedInvocation, Statement};
-use crate::context::Feature;
 use crate::encoding::transaction::TransactionId;
+use crate::evaluation::STRING_SIZE_MAX;
 use crate::protocol_events::Subject;
 use crate::request::coordination::{self, single_reply};
 use crate::request::pipeline::{Caller, PipelineOrder, Slots};
 use crate::router::transaction;
-use crate::types::string::string_size_max;
 
 impl Dispatcher {
     /// Starts a transaction. `Err` is the reply if nothing is executed.
@@ -39,16 +33,9 @@ impl Dispatcher {
         order: &PipelineOrder,
     ) -> Result<Execution, Reply> {
         let keyspace = self.host.keyspace(id).ok_or_else(dropped)?;
-        let slots = transaction::slots_of(
-            &transaction,
-            string_size_max(self.host.context.supports(Feature::ChunkTables)),
-        )?;
+        let slots = transaction::slots_of(&transaction, STRING_SIZE_MAX)?;
 
         let first = *slots.first().ok_or(Reply::Array(Vec::new()))?;
-        let refuse = |hint| Err(ErrorKind::CrossSlot.reply(format_args!("{CROSS_SLOT}{hint}")));
-        if 1 < slots.len() && !self.host.is_upgraded() {
-            return refuse(": run `evenkeel cluster upgrade` to allow that");
-        }
 
         transaction.commands().for_each(|command| expect_values(&keyspace, &command));
         let shard = keyspace.shard_of(first);
@@ -58,9 +45,7 @@ impl Dispatcher {
             let call = ShardWork { shard, work, is_repeatable, slot: Some(first) };
             return Ok(self.start(call, self.enter(Slots::from_iter(slots), order), order));
         } else if self.calls.redirects() {
-            return refuse("");
-        } else if !transaction.watches.is_empty() && !self.coordinates() {
-            return refuse(": run `evenkeel cluster upgrade` to allow that with WATCH");
+            return Err(ErrorKind::CrossSlot.reply(CROSS_SLOT));
         }
 
         let this = Rc::clone(self);
@@ -68,12 +53,6 @@ impl Dispatcher {
         let caller = Caller::new(order).queued();
         Ok(Execution::Pending(Box::pin(async move {
             let _permit = entry.permit().await;
-            if !this.coordinates() {
-                return this
-                    .run_by_shard(&keyspace, transaction, &caller)
-                    .await
-                    .unwrap_or_else(|error| error);
-            }
             this.run_atomically(id, transaction, caller).await
         })))
     }
@@ -87,9 +66,7 @@ impl Dispatcher {
         order: &PipelineOrder,
     ) -> Option<Execution> {
         let host = &self.host;
-        let keyspace = host
-            .keyspace(id)
-            .filter(|_| order.is_idle() && order.pause().is_none() && host.is_upgraded())?;
+        let keyspace = host.keyspace(id).filter(|_| order.is_idle() && order.pause().is_none())?;
         let mut slots = transaction.keys().map(slots::slot);
         let shard = keyspace.shard_of(slots.next().filter(|slot| keyspace.is_primary(*slot))?);
         let mut sizes = transaction.statements.iter().flat_map(Statement::sizes);
@@ -116,7 +93,7 @@ impl Dispatcher {
 
     /// Returns whether this node coordinates the commands of RESP clients.
     pub(crate) fn coordinates(&self) -> bool {
-        !self.calls.redirects() && self.host.context.supports(Feature::CacheTransactions)
+        !self.calls.redirects()
     }
 
     /// See `CacheCoordinator::with_all_keys_locked`.
@@ -158,33 +135,6 @@ impl Dispatcher {
             self.run_atomically(id, Transaction::of(vec![Statement::Command(command)]), caller)
                 .await,
         )
-    }
-
-    /// Fails if a statement cannot be split.
-    async fn run_by_shard(
-        self: &Rc<Self>,
-        keyspace: &Keyspace,
-        transaction: Transaction,
-        caller: &Caller,
-    ) -> Result<Reply, Reply> {
-        assert!(transaction.watches.is_empty(), "a transaction with watched keys is never split");
-        let shard_of = |key: &[u8]| keyspace.shard_of(slots::slot(key)).shard.into();
-        let (parts, layout) = transaction::split(transaction.statements, shard_of)?;
-        let shards: Vec<u32> = parts.keys().copied().collect();
-        let call = |(shard, statements)| {
-            let work = Work::Transaction(Transaction::of(statements));
-            ShardWork {
-                shard: keyspace.shard(shard as u16),
-                work,
-                is_repeatable: false,
-                slot: None,
-            }
-        };
-        let replies = self.call_in_batches(parts.into_iter().map(call).collect(), caller).await;
-        if replies.iter().any(Reply::is_error) {
-            return Ok(merge(&Plan::AllOk, replies, true));
-        }
-        Ok(layout.assemble(shards.into_iter().zip(replies), |plan, parts| merge(plan, parts, true)))
     }
 
     /// Returns the token of each key for `WATCH`, or the error reply.

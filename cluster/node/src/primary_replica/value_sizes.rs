@@ -67,7 +67,7 @@ impl ValueSizes {
             false => size,
         };
         let (sent, due) = self.sent.get();
-        if ([size, of_all] != sent || due <= now) && !keyspaces.is_empty() && host.is_upgraded() {
+        if ([size, of_all] != sent || due <= now) && !keyspaces.is_empty() {
             self.sent.set(([size, of_all], now.plus(REPORT_INTERVAL)));
             for peer in host.heard_peers() {
                 let size = if map.contacts_all(peer) { size } else { of_all };

@@ -28,12 +28,10 @@ impl Dispatcher {
             |shard| ShardWork { shard, work: Work::AwaitCommit, is_repeatable: true, slot: None };
         let asynchronous = written.iter().filter(|(_, epoch)| keyspace.may_be_async_at(*epoch));
         let calls: Vec<ShardWork> = asynchronous.map(|(shard, _)| ask(*shard)).collect();
-        // The primaries of an older release cannot report their progress.
-        let can_ask = calls.is_empty() || self.host.is_upgraded();
         let is_committed =
-            can_ask && !self.call_all(calls, &Caller::new(order)).await.iter().any(Reply::is_error);
+            !self.call_all(calls, &Caller::new(order)).await.iter().any(Reply::is_error);
         self.host.refresh();
-        if !can_ask || written.iter().any(|(it, epoch)| keyspace.may_have_lost(it.shard, *epoch)) {
+        if written.iter().any(|(it, epoch)| keyspace.may_have_lost(it.shard, *epoch)) {
             order.written_shards().mark_lost(id);
             return None;
         }

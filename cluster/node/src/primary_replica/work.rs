@@ -16,13 +16,13 @@ use crate::command::{OwnedInvocation, Statement};
 /// The arguments of `Work::AwaitCommit`.
 const WAIT: [&str; 3] = ["WAIT", "0", "0"];
 
-/// The first arguments of `Work::ReadWithAge` and `Work::Step`. They need cluster version 4.
+/// The first arguments of `Work::ReadWithAge` and `Work::Step`.
 const READ_WITH_AGE: &str = "AGE";
 const STEP: &str = "STEP";
 
-/// The first argument of `Work::ShardStep`. Needs cluster version 5.
+/// The first argument of `Work::ShardStep`.
 const SHARD_STEP: &str = "SHARDSTEP";
-/// Precedes a write that is sent again, with the id and the epoch of its first attempt. Needs cluster version 5.
+/// Precedes a write that is sent again, with the id and the epoch of its first attempt.
 const REPEAT: &str = "REPEAT";
 
 #[derive(Debug, Clone)]
@@ -117,7 +117,7 @@ impl Work {
             Work::Command(command) | Work::ReadWithAge(command) => {
                 command.arguments().iter().map(Bytes::len).sum()
             }
-            Work::Transaction(it) => Statement::size_of_all(&it.statements, true),
+            Work::Transaction(it) => Statement::size_of_all(&it.statements),
             Work::Step(step) => step.encoded_len(),
             Work::Watch(_) | Work::AwaitCommit | Work::ShardStep(_) => 0,
         }

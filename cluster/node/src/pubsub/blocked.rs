@@ -1,6 +1,4 @@
 //! The blocked clients of this node, and their messages to and from the `WaitQueues` of all nodes.
-//!
-//! Below cluster version 4, a node queues only its own clients, and subscribes to their keys.
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,15 +7,15 @@ use std::rc::Rc;
 use bytes::Bytes;
 use evenkeel_core::consensus::ReplicaId;
 use evenkeel_runtime::memory::scaled;
+use evenkeel_wire::peer::pubsub::Frame;
 use evenkeel_wire::peer::pubsub::waits::{Event, Query, Status, Wait};
-use evenkeel_wire::peer::pubsub::{Frame, Kind, Publication};
 use evenkeel_wire::reply::Reply;
 use tokio::sync::Notify;
 
 use super::Broker;
 use super::wait_queues::{LengthRead, WaitQueues, first};
 use crate::command::BlockingPop;
-use crate::context::{Feature, now};
+use crate::context::now;
 use crate::diagnostics::counters::count;
 use crate::work_memory::NO_MEMORY;
 
@@ -57,7 +55,6 @@ pub(crate) struct Place<'a> {
     waiter: &'a Waiter,
     id: u64,
     queries: BTreeMap<ReplicaId, Query>,
-    subscriptions: BTreeSet<Vec<u8>>,
     size: usize,
 }
 
@@ -99,10 +96,6 @@ impl Broker {
         } else if self.context.work_memory().must_stop(self.blocked.size.get()) {
             return Err(NO_MEMORY.to_owned());
         }
-        let subscribed =
-            pop.keys.iter().take_while(|_| !self.context.supports(Feature::WaitQueues));
-        let subscriptions = BTreeSet::from_iter(subscribed.map(|key| name_of(keyspace, key)));
-        self.subscribe(Kind::Elements, &Vec::from_iter(subscriptions.iter().map(Vec::as_slice)))?;
         let mut queries = BTreeMap::new();
         for ((priority, key), node) in (0..).zip(&pop.keys).zip(nodes) {
             let query: &mut Query = queries.entry(*node).or_insert_with(|| pop.query(keyspace));
@@ -114,7 +107,7 @@ impl Broker {
         self.blocked.size.update(|it| it + size);
         self.blocked.waiters.borrow_mut().insert(id, Rc::clone(waiter));
         waiter.statuses.take();
-        Ok(Place { broker: self, waiter, id, queries, subscriptions, size })
+        Ok(Place { broker: self, waiter, id, queries, size })
     }
 
     /// Returns whether a blocked client of this node may be about to change a key.
@@ -167,21 +160,7 @@ impl Broker {
 
     /// Handles a write on this node that may have given a key elements.
     pub(super) fn announce_elements(&self, keyspace: u8, key: &[u8]) {
-        let name = name_of(keyspace, key);
-        let mut frame = Frame::default();
-        for (to, stream) in &mut *self.streams.borrow_mut() {
-            if stream.table().count(Kind::Elements, &name) != 0 {
-                frame.publication = Some(Publication::new(Kind::Elements, &name, &[]));
-                self.send(*to, stream, &mut frame);
-            }
-        }
-        self.on_elements(&name);
-    }
-
-    pub(super) fn on_elements(&self, name: &[u8]) {
-        if let [keyspace, key @ ..] = name {
-            self.change_queues(|it| it.on_write(*keyspace, key));
-        }
+        self.change_queues(|it| it.on_write(keyspace, key));
     }
 
     pub(super) fn on_wait(&self, from: ReplicaId, &Wait { id, round, ref event }: &Wait) {
@@ -267,13 +246,5 @@ impl Drop for Place<'_> {
         self.broker.blocked.waiters.borrow_mut().remove(&self.id);
         self.broker.blocked.size.update(|it| it - self.size);
         self.queries.keys().for_each(|node| self.send(*node, Event::Leave(())));
-        self.broker.unsubscribe(
-            Kind::Elements,
-            &Vec::from_iter(self.subscriptions.iter().map(Vec::as_slice)),
-        );
     }
-}
-
-fn name_of(keyspace: u8, key: &[u8]) -> Vec<u8> {
-    [&[keyspace], key].concat()
 }

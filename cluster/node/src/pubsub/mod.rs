@@ -33,7 +33,7 @@ pub use self::traffic::PeerHotKeys;
 pub(crate) use self::wait_queues::LengthRead;
 use crate::command::script::Subscriptions;
 use crate::config::ClusterMode;
-use crate::context::{Feature, NodeContext, now};
+use crate::context::{NodeContext, now};
 use crate::diagnostics::buggify::batch_limit;
 use crate::diagnostics::counters::count;
 pub use crate::encoding::slot_set::SlotSet;
@@ -53,9 +53,8 @@ mod table;
 mod traffic;
 mod wait_queues;
 
-/// Maximum size of a node's subscriptions, in bytes. Below cluster version 4, they travel in one frame.
+/// Maximum size of a node's subscriptions, in bytes.
 const TABLE_SIZE_MAX: usize = 256 * 1024 * 1024;
-const SHORT_TABLE_SIZE_MAX: usize = 4 * 1024 * 1024;
 /// The size of a part of the table, and the most names in one change of it.
 const TABLE_PART_SIZE: usize = 512 * 1024;
 const FRAME_NAME_COUNT_MAX: usize = 1024;
@@ -189,12 +188,7 @@ impl Broker {
         let table = self.table.borrow();
         let new = names.iter().filter(|name| table.count(kind, name) == 0);
         let size: usize = new.clone().map(|name| NAME_OVERHEAD + name.len()).sum();
-        // Blocked clients have space of their own.
-        let size_max = if self.context.supports(Feature::WaitQueues) {
-            scaled(TABLE_SIZE_MAX)
-        } else {
-            SHORT_TABLE_SIZE_MAX << u8::from(kind == Kind::Elements)
-        };
+        let size_max = scaled(TABLE_SIZE_MAX);
         if size != 0 && size_max < table.size() + size {
             return Err(format!("ERR this node's subscriptions would exceed {size_max} bytes"));
         } else if size != 0 && self.context.work_memory().must_stop(table.size()) {
@@ -340,7 +334,6 @@ impl Broker {
         }
 
         self.wants_changes.update(|others| others || stream.table().wants_changes());
-        self.has_blocked_clients.update(|others| others || stream.table().has_blocked_clients());
         drop(streams);
         if !frame.subscriptions.is_empty() {
             self.update_monitoring();
@@ -363,9 +356,6 @@ impl Broker {
             self.on_order_query(from, query);
         } else if let Some(id) = frame.order_reply {
             self.on_order_reply(from, id);
-        } else if let Some(it) = frame.publication.as_ref().filter(|it| it.kind() == Kind::Elements)
-        {
-            self.on_elements(&it.channel);
         } else if let Some(command) = &frame.monitored {
             self.tell(|listener| listener.on_command(command));
         } else if let Some(query) = frame.hot_key_query {
@@ -420,9 +410,7 @@ impl Broker {
 
     fn is_ping_due(&self, now_us: u64) -> bool {
         let table = self.table.borrow();
-        let is_urgent = table.wants_changes()
-            || table.has_blocked_clients()
-            || !self.placement.map().is_sparse();
+        let is_urgent = table.wants_changes() || !self.placement.map().is_sparse();
         let is_due = table.size() != 0
             && (is_urgent || self.pinged_all_us.get() + SPARSE_PING_INTERVAL_US <= now_us);
         if is_due {
@@ -432,11 +420,7 @@ impl Broker {
     }
 
     fn add_table_part(&self, stream: &mut Stream, frame: &mut Frame, is_first: bool) {
-        let size = if self.context.supports(Feature::SubscriptionsInParts) {
-            batch_limit(TABLE_PART_SIZE, "subscription-table")
-        } else {
-            usize::MAX
-        };
+        let size = batch_limit(TABLE_PART_SIZE, "subscription-table");
         stream.add_table_part(frame, &self.table.borrow(), is_first, size);
     }
 
@@ -468,8 +452,7 @@ impl Broker {
 
     /// Returns whether a node is this one, or takes frames and answers.
     pub(crate) fn reaches(&self, node: ReplicaId) -> bool {
-        self.context.is_self(node)
-            || self.peers.takes_pubsub(node) && self.peers.is_responsive(node)
+        self.context.is_self(node) || self.peers.is_open(node) && self.peers.is_responsive(node)
     }
 
     fn send_to(&self, to: ReplicaId, frame: &mut Frame) -> bool {
@@ -504,8 +487,7 @@ impl Broker {
         let is_enabled = letters.is_some_and(|letters| letters.contains(['K', 'E']));
         self.wants_changes.set(of_peers || is_enabled || self.table.borrow().wants_changes());
 
-        let of_peers = self.streams.borrow().values().any(|it| it.table().has_blocked_clients());
-        self.has_blocked_clients.set(of_peers || self.has_queued_clients());
+        self.has_blocked_clients.set(self.has_queued_clients());
     }
 
     /// Returns the keyspaces that other nodes can change.

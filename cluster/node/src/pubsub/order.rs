@@ -18,7 +18,7 @@ use tokio::sync::oneshot;
 
 use super::{Broker, WAIT_MAX, ping};
 use crate::command::Statement;
-use crate::context::{Feature, now};
+use crate::context::now;
 use crate::diagnostics::observe::digest;
 use crate::placement::Route;
 
@@ -70,9 +70,7 @@ pub struct Ticket {
 impl Broker {
     /// Returns `None` if the order of the replies is that of the commits, or cannot be kept.
     pub fn take_ticket(self: &Rc<Self>, keyspace: u8, statements: &[Statement]) -> Option<Ticket> {
-        if statements.is_empty()
-            || !self.context.supports(Feature::OrderedMessages)
-            || !self.placement.route(keyspace).is_some_and(Route::has_leaders)
+        if statements.is_empty() || !self.placement.route(keyspace).is_some_and(Route::has_leaders)
         {
             return None;
         }

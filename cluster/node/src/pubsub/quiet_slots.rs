@@ -14,7 +14,7 @@ use evenkeel_core::probes::Probe;
 use evenkeel_wire::peer::pubsub::{Change, Kind};
 
 use super::Broker;
-use crate::context::{Feature, now};
+use crate::context::now;
 use crate::diagnostics::buggify::batch_limit;
 use crate::encoding::slot_set::SlotSet;
 use crate::protocol_events::ProtocolEvent;
@@ -128,7 +128,6 @@ impl Broker {
         let unused_count = self.quiet_slots.state.borrow().unused_change_count;
         if unused_count != 0
             && self.may_have_quiet_slots()
-            && self.context.supports(Feature::QuietSlots)
             && batch_limit(UNUSED_CHANGE_COUNT_MAX, "quiet-slots") <= unused_count
         {
             self.review_slots();

@@ -71,7 +71,7 @@ pub(super) struct Received {
 
 impl Counts {
     fn after(frame: &Frame) -> Counts {
-        let has_message = frame.publication.as_ref().is_some_and(|it| it.kind() != Kind::Elements);
+        let has_message = frame.publication.is_some();
         let has_event = frame.changes.iter().any(|it| !it.event.is_empty());
         Counts {
             parts: frame.part_count,

@@ -44,10 +44,6 @@ impl Table {
         self.count(Kind::Commands, b"") != 0
     }
 
-    pub(super) fn has_blocked_clients(&self) -> bool {
-        self.entries(Kind::Elements).next().is_some()
-    }
-
     pub(super) fn count_receivers(&self, publication: &Publication) -> u64 {
         let kind = publication.kind();
         let channel = &publication.channel;

@@ -114,7 +114,6 @@ impl LogRepair {
         while !self.context.is_closing() {
             let count = self.count_groups_as_voter(Group::awaits_fence);
             let needs_resources = self.quota.is_low_on_space()
-                || self.snapshot_receiver.needs_space()
                 || self.snapshot_receiver.are_live_copies_arriving()
                 || self.storage.stores().wants_pages();
             if self.repair_count() == 0 {

@@ -15,7 +15,7 @@ use evenkeel_wire::reply::Reply;
 
 pub(super) use self::entries::{Entries, encode};
 use crate::command::{Invocation, OwnedInvocation};
-use crate::context::{Feature, NodeContext, ScriptClock, keyspace_of, shard_of};
+use crate::context::{NodeContext, ScriptClock, keyspace_of, shard_of};
 use crate::diagnostics::observe::{Fact, observe};
 use crate::encoding::bounds::Bounds;
 use crate::encoding::transaction::{Event, Record};
@@ -228,11 +228,7 @@ impl Evaluator {
         Chunking {
             collections: !is_range, // A split could separate a collection from its chunks.
             strings: self.context.chunks_strings(keyspace_of(group.number)),
-            sparse_strings: self.context.supports(Feature::LargeValues),
-            compact: self.context.supports(Feature::CompactCollections),
-            indexes: self.context.supports(Feature::NodeIndexes),
-            garbage: self.context.supports(Feature::GarbageCollection),
-            ..Chunking::default()
+            ..Chunking::IN_LOG
         }
     }
 

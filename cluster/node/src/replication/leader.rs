@@ -23,7 +23,6 @@ use tokio::sync::oneshot;
 
 use crate::api::NodeStatus;
 use crate::command::Invocation;
-use crate::config::NODE_COUNT_MAX_OLD;
 use crate::context::{NodeContext, keyspace_of, now};
 use crate::diagnostics::counters::count;
 use crate::diagnostics::observe::{Fact, observe};
@@ -50,6 +49,9 @@ mod expired_keys;
 pub(super) mod large_write;
 mod leases;
 mod range;
+
+/// For up to this many nodes, a group keeps the default number of sessions.
+const SMALL_CLUSTER_NODE_COUNT: usize = 7;
 
 /// Serves requests in the groups that this node leads.
 #[derive(evenkeel_derive::Tables)]
@@ -433,9 +435,9 @@ impl Leader {
     fn attempt_control(&self, group: &mut Group, task: &Task) -> Option<Attempt<LogIndex>> {
         match task {
             Task::OpenSession { nonce } => {
-                // Only a cluster at `VERSION_PROFILES` can have that many nodes.
                 let node_count = self.placement.map().nodes().len();
-                let kept_count = (NODE_COUNT_MAX_OLD < node_count).then_some(2 * node_count as u32);
+                let kept_count =
+                    (SMALL_CLUSTER_NODE_COUNT < node_count).then_some(2 * node_count as u32);
                 let payload = entry::open_session(group.time_ms(), *nonce, kept_count);
 
                 Some(self.propose(group, Proposal::from_payload(payload)))

@@ -87,8 +87,7 @@ impl Node {
     /// Changes the rebalancer's settings for the whole cluster, and returns its status afterwards.
     ///
     /// # Errors
-    /// A value is out of range, the cluster version is too low, or the placement group does not
-    /// answer.
+    /// A value is out of range, or the placement group does not answer.
     pub async fn configure_rebalancer(
         &self,
         change: RebalancerChange,

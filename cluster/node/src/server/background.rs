@@ -10,6 +10,7 @@ use evenkeel_core::consensus::Micros;
 use evenkeel_engine::DamagedRange;
 use evenkeel_runtime as runtime;
 
+use crate::context::PLACEMENT_GROUP;
 use crate::gossip;
 use crate::replication::{ExpiryCursor, RETAINED_LOCATIONS_MAX};
 use crate::server::Node;
@@ -74,7 +75,11 @@ impl Node {
             self.memory_pool.tick();
             has_more = self.shrink_stores().await | self.expire(&mut cursor).await;
 
-            if !self.context.is_stopping() {
+            if self.context.awaits_raise() {
+                self.membership.reconcile(PLACEMENT_GROUP);
+                self.membership.exit_if_removed();
+                self.log_repair.query_leaders();
+            } else if !self.context.is_stopping() {
                 self.paxos_keyspaces.reconcile();
                 self.splitter.tick();
                 self.multi_master.reconcile();

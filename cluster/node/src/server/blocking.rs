@@ -20,7 +20,7 @@ use futures_util::FutureExt;
 use crate::command::unknown_keyspace;
 use crate::command::{BlockingPop, OwnedInvocation, Wanted};
 use crate::config::ClusterMode;
-use crate::context::{Feature, now};
+use crate::context::now;
 use crate::placement::Route;
 use crate::pubsub::{Place, Waiter};
 use crate::request::pipeline::PipelineOrder;
@@ -76,10 +76,7 @@ impl Node {
             arrival_us,
             deadline_us,
         };
-        match self.collections_refusal() {
-            Some(refusal) => refusal.into(),
-            None => blocked.run().await.err().unwrap_or(Reply::NullArray),
-        }
+        blocked.run().await.err().unwrap_or(Reply::NullArray)
     }
 }
 
@@ -141,7 +138,6 @@ impl Blocked<'_> {
         let context = &self.node.context;
         let pop = self.pop;
         pop.wanted.kind() == Kind::Stream && pop.reads_history()
-            || !context.supports(Feature::WaitQueues)
             || context.config().mode == ClusterMode::Redirect && pop.spans_slots()
             || matches!(self.node.placement.route(self.keyspace), Some(Route::MultiMaster(_)))
     }

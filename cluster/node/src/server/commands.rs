@@ -3,11 +3,10 @@
 use std::rc::Rc;
 
 use bytes::{Bytes, BytesMut};
-use evenkeel_core::placement::catalog::{KeyspaceId, VERSION_COLLECTIONS, VERSION_VALKEY_9};
+use evenkeel_core::placement::catalog::KeyspaceId;
 use evenkeel_core::placement::slots;
 use evenkeel_engine::store;
 use evenkeel_wire::command::{OwnedCommand, SetOptions};
-use evenkeel_wire::error::{ErrorKind, RequestError};
 use evenkeel_wire::reply::{Protocol, Reply, write_bulk, write_null};
 
 use crate::api::keyspace_limits::MULTI_MASTER_VALUE_SIZE_MAX;
@@ -16,15 +15,15 @@ use crate::cache::{LocalCache, salt_token};
 use crate::command::transaction::{Transaction, not_in_transaction};
 use crate::command::{AllKeys, Invocation, OwnedInvocation, Statement, unknown_keyspace};
 use crate::config::ClusterMode;
-use crate::context::{Feature, Shards};
+use crate::context::Shards;
 use crate::encoding::reply::OK;
+use crate::evaluation::STRING_SIZE_MAX;
 use crate::multi_master::needs_consensus;
 use crate::placement::Route;
 use crate::request::pipeline::PipelineOrder;
 use crate::router::values_size;
 
 use crate::server::Node;
-use crate::types::string::string_size_max;
 
 /// The assumed size of a value for which a `GETLEASE` may wait.
 const AWAITED_VALUE_SIZE: usize = 16 * 1024;
@@ -47,9 +46,7 @@ impl Node {
         command: &Invocation<'_>,
         order: &PipelineOrder,
     ) -> Started {
-        if let Some(refusal) = self.version_refusal(keyspace, command) {
-            return Started::Done(refusal);
-        } else if command.is_write() {
+        if command.is_write() {
             self.record_memory_growth_before(keyspace, command);
         }
         if command.is_transfer()
@@ -131,56 +128,17 @@ impl Node {
         }
     }
 
-    /// Refuses a command that could reach a leader which does not know it.
-    fn version_refusal(&self, keyspace: u8, command: &Invocation<'_>) -> Option<Reply> {
-        let row = command.row;
-        let version_min = command.version_min();
-        if row.kind.is_some()
-            && let Some(refusal) = self.collections_refusal()
-        {
-            return Some(refusal.into());
-        }
-        let is_checked = 1 < version_min && self.is_forwarded(keyspace);
-        is_checked.then(|| self.require_version(row.spec().name, version_min).err())?
-    }
-
-    /// An earlier release could not read a collection, so it needs a cluster that cannot go back to one.
-    pub(super) fn collections_refusal(&self) -> Option<RequestError> {
-        (self.placement.map().catalog().version() < VERSION_COLLECTIONS).then(|| {
-            ErrorKind::FailedPrecondition.error(format_args!(
-"a hash, list, set, sorted set or stream needs cluster version {VERSION_COLLECTIONS}: upgrade all \
-                 nodes, and then run `evenkeel cluster upgrade`"))
-        })
-    }
-
     /// Returns the maximum size of a string in a keyspace, in bytes.
     pub fn string_size_max(&self, keyspace: u8) -> usize {
         match self.placement.route(keyspace) {
             Some(Route::Consensus(shards)) => self.router.string_size_max(shards),
             Some(Route::MultiMaster(_)) => MULTI_MASTER_VALUE_SIZE_MAX,
-            _ => string_size_max(self.context.supports(Feature::ChunkTables)),
+            _ => STRING_SIZE_MAX,
         }
     }
 
     pub(super) fn is_forwarded(&self, keyspace: u8) -> bool {
         self.placement.route(keyspace).is_some_and(Route::has_leaders)
-    }
-
-    /// Fails with the reply for a command unless all members support a cluster version.
-    pub(super) fn require_version(&self, name: &str, version: u32) -> Result<(), Reply> {
-        let map = self.placement.map();
-        if version <= map.catalog().version() {
-            return Ok(());
-        }
-        let mut others = map.nodes().iter().filter(|node| !self.context.is_self(node.replica));
-        let older = others.find(|node| self.peers.supported_version(&node.name) < Some(version));
-        let Some(older) = older else { return Ok(()) };
-        Err(ErrorKind::FailedPrecondition.reply(format_args!(
-            "{} needs cluster version {version}, and `{}` is not known to support it: upgrade all \
-             nodes, and then run `evenkeel cluster upgrade`",
-            name.to_ascii_uppercase(),
-            older.name
-        )))
     }
 
     /// Starts a transaction, which applies all of its commands or none. The reply is an array, or
@@ -205,13 +163,10 @@ impl Node {
         let watches = watches.iter().map(|watch| (watch.key.clone(), watch.version)).collect();
         let mut transaction = Transaction { statements, watches };
 
-        let refusal = transaction.commands().find_map(|command| match command.over_all_keys() {
-            Some(_) => (!self.has_all_keys_in_transactions(keyspace)).then(not_in_transaction),
-            None => self.version_refusal(keyspace, &command),
-        });
-
-        if let Some(refusal) = refusal {
-            Execution::Done(refusal)
+        if transaction.commands().any(|command| command.over_all_keys().is_some())
+            && !self.has_all_keys_in_transactions(keyspace)
+        {
+            Execution::Done(not_in_transaction())
         } else if let ([Statement::Command(flush)], []) =
             (&transaction.statements[..], &transaction.watches[..])
             && transaction.has_flush()
@@ -248,16 +203,15 @@ impl Node {
     /// Returns whether `FLUSHDB`, `DBSIZE` and `KEYS` can be statements of a transaction.
     pub fn has_all_keys_in_transactions(&self, keyspace: u8) -> bool {
         let map = self.placement.map();
-        let has_one_shard = match self.placement.route(keyspace) {
-            Some(Route::Cache) => return !self.cache.has_disk_tier(),
-            Some(Route::Local(_)) => return true,
+        match self.placement.route(keyspace) {
+            Some(Route::Cache) => !self.cache.has_disk_tier(),
+            Some(Route::Local(_)) => true,
             Some(Route::Consensus(shards)) => !shards.are_ranges() && shards.groups().len() == 1,
             Some(Route::PrimaryReplica(id)) => {
                 map.catalog().get(id).is_some_and(|entry| entry.shards.len() == 1)
             }
             Some(Route::MultiMaster(_)) | None => false,
-        };
-        has_one_shard && VERSION_VALKEY_9 <= map.catalog().version()
+        }
     }
 
     /// Returns whether the node keeps the scripts of a pipeline in order with its data commands.

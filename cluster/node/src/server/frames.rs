@@ -131,9 +131,9 @@ impl Node {
             // not the connected peer.
             let is_addressed_correctly =
                 envelope.from == from.0 && envelope.to == self.context.replica().0;
-            let is_known_group = self.context.has_group(envelope.shard);
-            let Some(message) =
-                envelope.message.filter(|_| is_addressed_correctly && is_known_group)
+            let is_running = self.context.has_group(envelope.shard)
+                && !self.context.is_suspended(envelope.shard);
+            let Some(message) = envelope.message.filter(|_| is_addressed_correctly && is_running)
             else {
                 continue;
             };

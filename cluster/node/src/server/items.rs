@@ -7,7 +7,6 @@ use std::pin::Pin;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use evenkeel_core::placement::catalog::VERSION_SALT;
 use evenkeel_runtime::random_u64;
 use evenkeel_wire::error::{ErrorKind, RequestError};
 use evenkeel_wire::reply::Reply;
@@ -113,10 +112,7 @@ impl Node {
         };
         let map = self.placement.map();
         let cluster = self.context.config().cluster.id;
-        let offset = match VERSION_SALT <= map.catalog().version() {
-            true => salt_token(map.catalog().version_salt(), cluster) % (1 << (INDEX_BITS - 1)),
-            false => 0, // Members of earlier releases must give the same versions.
-        };
+        let offset = salt_token(map.catalog().version_salt(), cluster) % (1 << (INDEX_BITS - 1));
         VersionMask { bits, offset }
     }
 }

@@ -205,7 +205,7 @@ impl Node {
     }
 
     /// Like `begin_backup`, for all shards of these keyspaces at one instant. Writes wait meanwhile. The snapshots
-    /// are in the order of the keyspaces, and ending the last one ends all. Returns none below cluster version 4.
+    /// are in the order of the keyspaces, and ending the last one ends all.
     ///
     /// # Errors
     /// The same as for `begin_backup`.

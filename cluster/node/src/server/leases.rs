@@ -3,16 +3,14 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use evenkeel_core::placement::catalog::VERSION_SETTINGS;
 use evenkeel_runtime as runtime;
 use evenkeel_runtime::clock::monotonic_us;
-use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 
 use crate::api::{Execution, LeaseCounters};
 use crate::command::leases::{LeaseOptions, refusal};
 use crate::command::{Invocation, OwnedInvocation, unknown_keyspace};
-use crate::context::{Feature, Shards};
+use crate::context::Shards;
 use crate::placement::Route;
 use crate::request::pipeline::PipelineOrder;
 use crate::server::Node;
@@ -52,8 +50,6 @@ impl Node {
         let mut reply = first.reply().await;
         let start_us = monotonic_us();
         let options = LeaseOptions::of(command);
-        let has_tickets =
-            self.context.supports(Feature::FillTickets) || !self.is_forwarded(keyspace);
         while let Some(ticket) = ticket_to_wait(&reply) {
             let waited_us = monotonic_us() - start_us;
             let left_us @ 1.. = (1000 * options.block_ms).saturating_sub(waited_us) else {
@@ -65,10 +61,7 @@ impl Node {
             {
                 break;
             }
-            let repeated = match has_tickets {
-                true => with_option(command, b"TICKET", &ticket),
-                false => command.into_owned(),
-            };
+            let repeated = with_option(command, b"TICKET", &ticket);
             reply = self.invoke_on_lease(keyspace, &repeated.borrowed(), order).reply().await;
         }
         if let (Reply::Array(parts), None) = (&mut reply, options.ticket) {
@@ -101,12 +94,7 @@ impl Node {
         command: &Invocation<'_>,
         order: &PipelineOrder,
     ) -> Execution {
-        if !self.context.supports(Feature::FillTickets) {
-            return Execution::Done(ErrorKind::FailedPrecondition.reply(format_args!(
-                "leases need a primary-replica or local keyspace below cluster version \
-                 {VERSION_SETTINGS}: upgrade all nodes, and then run `evenkeel cluster upgrade`"
-            )));
-        } else if !command.returns_values() || LeaseOptions::of(command).request_id.is_some() {
+        if !command.returns_values() || LeaseOptions::of(command).request_id.is_some() {
             return self.router.execute(shards, command, order).into();
         }
         // The router may repeat a read, and the client would then wait for its own lease.

@@ -49,6 +49,7 @@ mod items;
 mod keyspaces;
 mod leases;
 mod multi_master;
+mod old_map;
 mod pauses;
 mod pubsub;
 mod readiness;

@@ -4,12 +4,12 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
+use evenkeel_core::placement::catalog::VERSION_WHOLE_KEYSPACE;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::reply::Reply;
 use futures_util::future::OptionFuture;
 use tokio::sync::oneshot;
 
-use crate::context::Feature;
 use crate::placement::Route;
 use crate::request::pipeline::{Caller, Nesting, PipelineOrder};
 use crate::request::split::stopping_error;
@@ -32,7 +32,7 @@ impl Node {
         order: &PipelineOrder,
     ) -> Result<Option<WritePause>, Reply> {
         let may_pause = order.pause().is_none()
-            && self.context.supports(Feature::WholeKeyspace)
+            && self.context.has_version(VERSION_WHOLE_KEYSPACE)
             && self.router.coordinates();
         let Some(route) =
             self.placement.route(keyspace).filter(|route| may_pause && route.has_leaders())

@@ -2,9 +2,6 @@
 
 use std::rc::Rc;
 
-use evenkeel_core::placement::catalog::{VERSION_MONITOR, VERSION_PUBSUB};
-use evenkeel_wire::reply::Reply;
-
 use crate::placement::Route;
 use crate::pubsub::Broker;
 use crate::server::Node;
@@ -13,19 +10,6 @@ impl Node {
     /// Returns this node's end of pub/sub.
     pub fn broker(&self) -> &Rc<Broker> {
         &self.broker
-    }
-
-    /// Checks that all members take part in pub/sub.
-    ///
-    /// # Errors
-    /// The reply to the command with this name.
-    pub fn check_pubsub_version(&self, name: &str) -> Result<(), Reply> {
-        self.require_version(name, VERSION_PUBSUB)
-    }
-
-    /// Checks that all members take part in `MONITOR`. An error is its reply.
-    pub fn check_monitor_version(&self) -> Result<(), Reply> {
-        self.require_version("monitor", VERSION_MONITOR)
     }
 
     /// Sends the invalidations that a new placement map calls for. A client that starts tracking afterwards is spared them.

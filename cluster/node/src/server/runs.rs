@@ -23,7 +23,6 @@ use crate::api::{Execution, Ticket};
 use crate::command::scatter::is_unapplied;
 use crate::command::transaction::Transaction;
 use crate::command::{Invocation, OwnedInvocation, Statement, unknown_keyspace};
-use crate::context::Feature;
 use crate::diagnostics::buggify::{BuggifyPoint, buggify_at};
 use crate::evaluation::REPLY_SIZE_MAX;
 use crate::placement::Route;
@@ -163,9 +162,7 @@ impl Node {
         slots: Slots,
         order: &PipelineOrder,
     ) -> Option<Place> {
-        if !self.context.supports(Feature::Runs)
-            || buggify_at(BuggifyPoint::KeyByKey, "run-is-separated")
-        {
+        if buggify_at(BuggifyPoint::KeyByKey, "run-is-separated") {
             return None;
         }
         let route = self.placement.route(keyspace)?;

@@ -3,7 +3,6 @@
 use std::rc::Rc;
 
 use bytes::Bytes;
-use evenkeel_core::placement::catalog::VERSION_SCRIPTS;
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 use futures_util::future::OptionFuture;
@@ -15,7 +14,6 @@ use crate::command::scatter::is_unapplied;
 use crate::command::script;
 use crate::command::transaction::{Effects, Transaction};
 use crate::config::ClusterMode;
-use crate::context::Feature;
 use crate::encoding::refusal::{Limit, Refusal};
 use crate::multi_master::needs_consensus;
 use crate::placement::Route;
@@ -71,14 +69,12 @@ impl Node {
         }))
     }
 
-    /// Tells the scripts what they need to know of this node and its cluster.
+    /// Tells the scripts what they need to know of this node.
     fn prepare_scripts(&self, transaction: &mut Transaction, order: &PipelineOrder) {
-        let refusal = self.collections_refusal().map(String::from);
         let is_redirected =
             self.context.config().mode == ClusterMode::Redirect && !order.never_redirects();
         for script in transaction.scripts_mut() {
-            (script.collections_refusal, script.is_redirected) = (refusal.clone(), is_redirected);
-            script.may_omit_text = self.context.supports(Feature::SharedScriptTexts);
+            script.is_redirected = is_redirected;
         }
     }
 
@@ -178,9 +174,6 @@ impl Node {
         if let Some(Route::MultiMaster(_)) = self.placement.route(keyspace) {
             return needs_consensus("a script");
         } else if self.is_forwarded(keyspace) {
-            if let Err(refusal) = self.require_version("eval", VERSION_SCRIPTS) {
-                return refusal;
-            }
             let mut key = transaction.keys().next().map(Bytes::copy_from_slice);
             key = key.or_else(|| transaction.covers_all_keys().then(Bytes::new));
             // A run in which every key is foreign finds the first one, or needs no shard at all.
@@ -224,9 +217,7 @@ impl Node {
             Refusal::decode(&reply),
             Some(Refusal::PastLimit(Limit::EntrySize | Limit::EntryConditions))
         );
-        let needs_entries = exceeds_entry
-            && !transaction.covers_all_keys()
-            && self.context.supports(Feature::LargeTransactions);
+        let needs_entries = exceeds_entry && !transaction.covers_all_keys();
         if reply.error_kind() != Some(ErrorKind::CrossSlot) && !needs_entries {
             return reply;
         }

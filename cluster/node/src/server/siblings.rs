@@ -12,7 +12,7 @@ impl Node {
     /// On the first member of a server, takes the next steps towards `StartOptions::member_count`.
     ///
     /// # Errors
-    /// The cluster version is too low, the placement group does not answer, or replicas are still moving.
+    /// The placement group does not answer, or replicas are still moving.
     pub async fn adjust_members(self: &Rc<Node>) -> Result<(), RequestError> {
         self.admin.adjust_members().await
     }

@@ -9,6 +9,7 @@ use std::rc::Rc;
 
 use evenkeel_core::consensus::{LogIndex, ReplicaId};
 use evenkeel_core::placement::PlacementMap;
+use evenkeel_core::placement::catalog::VERSION_SERVED_MIN;
 use evenkeel_core::planted::PlantedBug;
 use evenkeel_engine::disk::Disk;
 use evenkeel_engine::store::{EvictionPolicy, Store};
@@ -58,6 +59,14 @@ pub(super) enum Stored {
     Nothing(Box<dyn Disk>),
 }
 
+/// What the previous process has left of the keyspaces in memory.
+struct Caches {
+    disk: Option<CacheDisk>,
+    saved: Option<WarmRestartOptions>,
+    /// That of the recovered map.
+    flush_count: u64,
+}
+
 impl StartupState {
     /// Fails if the node would need peers.
     fn check_alone(&self) -> Result<(), NodeError> {
@@ -75,7 +84,8 @@ impl StartupState {
 impl Node {
     /// Starts a node: recovers its state from the disk, or bootstraps if the disk is empty.
     ///
-    /// Returns once peers can connect. The cluster may need longer before it serves requests.
+    /// Returns once peers can connect. The cluster may need longer before it serves requests. With
+    /// a map below `VERSION_SERVED_MIN`, it first waits until a quorum has raised the version.
     ///
     /// # Errors
     /// See [`NodeError`].
@@ -152,14 +162,26 @@ impl Node {
         node.configure_built_in(options.default_ttls_ms, options.cache_policy);
         node.configure_default(options.default_policy, options.default_when_full);
         node.make_room(damaged.is_empty()).await;
-        node.restore_caches(options.cache_disk, options.warm_restart).await?;
-        OptionFuture::from(all_loaded).await;
+        let flush_count = node.placement.map().catalog().flush_count();
+        let caches = Caches { disk: options.cache_disk, saved: options.warm_restart, flush_count };
 
-        drop(runtime::spawn(Rc::clone(&node.groups).run_engine()));
-        node.warm_restart.invalidate_file().await;
-        node.memory_pool.tick();
-        listener_state.set_phase(Phase::Running(Rc::clone(&node)));
-        node.start_tasks(damaged).await;
+        if node.cluster_version() < VERSION_SERVED_MIN {
+            node.context.set_awaits_raise(true);
+            OptionFuture::from(all_loaded).await;
+            drop(runtime::spawn(Rc::clone(&node.groups).run_engine()));
+            node.start_tasks(&listener_state, damaged).await;
+            Box::pin(node.raise_old_map(&security)).await;
+
+            Box::pin(node.restore_caches(caches)).await?;
+            node.warm_restart.invalidate_file().await;
+            node.context.set_awaits_raise(false);
+        } else {
+            node.restore_caches(caches).await?;
+            OptionFuture::from(all_loaded).await;
+            drop(runtime::spawn(Rc::clone(&node.groups).run_engine()));
+            node.warm_restart.invalidate_file().await;
+            node.start_tasks(&listener_state, damaged).await;
+        }
         if !options.without_rebalancer {
             node.rebalancer.start_tasks();
         }
@@ -187,23 +209,25 @@ impl Node {
     }
 
     /// Opens the disk tier of `cache`, and loads the save file.
-    async fn restore_caches(
-        &self,
-        cache_disk: Option<CacheDisk>,
-        warm_restart: Option<WarmRestartOptions>,
-    ) -> Result<(), NodeError> {
-        if let Some(cache_disk) = cache_disk {
-            self.cache.open_disk_tier(cache_disk).await.map_err(NodeError::CacheDisk)?;
-            self.warm_restart.withhold_disk_tier(&self.cache);
+    async fn restore_caches(&self, caches: Caches) -> Result<(), NodeError> {
+        if let Some(disk) = caches.disk {
+            self.cache.open_disk_tier(disk).await.map_err(NodeError::CacheDisk)?;
+            self.warm_restart.withhold_disk_tier(&self.cache, caches.flush_count);
         }
-        if let Some(options) = warm_restart {
+        if let Some(options) = caches.saved {
             self.warm_restart.load(options).await;
         }
         Ok(())
     }
 
-    /// Spawns the background tasks, which repair the corrupt ranges unless their loss is accepted.
-    async fn start_tasks(self: &Rc<Node>, damaged: Vec<DamagedRange>) {
+    /// Accepts peers, and spawns the background tasks. These repair the corrupt ranges unless their loss is accepted.
+    async fn start_tasks(
+        self: &Rc<Node>,
+        listener: &ListenerState<Node>,
+        damaged: Vec<DamagedRange>,
+    ) {
+        self.memory_pool.tick();
+        listener.set_phase(Phase::Running(Rc::clone(self)));
         if self.context.config().engine.serve_with_holes {
             self.spawn_background_tasks(Vec::new());
             self.loader.load_all().await;

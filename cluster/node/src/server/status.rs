@@ -179,6 +179,14 @@ impl Node {
         (map.epoch(), std::iter::once(map.voters()).chain(shards).collect())
     }
 
+    /// Returns the voters with which the built-in groups began, indexed by group number. A node that has joined later
+    /// returns none.
+    pub fn first_voters(&self) -> Vec<Configuration> {
+        let groups = 0..self.context.default_shards().groups().end;
+        let known = groups.filter(|_| self.placement.is_initial_member());
+        known.map(|number| self.placement.first_voters(number)).collect()
+    }
+
     /// Returns a value that changes whenever the result of `topology` does.
     pub fn topology_generation(&self) -> u64 {
         let changes = self.peers.liveness_fingerprint().rotate_left(16)

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use evenkeel_core::placement::catalog::{VERSION_BULK_WORK, VERSION_TRANSACTIONS};
 use evenkeel_wire::error::{ErrorKind, RequestError};
 use evenkeel_wire::reply::Reply;
 
@@ -107,19 +106,9 @@ impl Node {
             .placement
             .route(keyspace)
             .ok_or_else(|| unknown_keyspace_error(keyspace.into()))?;
-        let version = match route {
-            Route::Consensus(_) => VERSION_TRANSACTIONS,
-            Route::PrimaryReplica(_) => VERSION_BULK_WORK,
-            _ => {
-                return Err(ErrorKind::FailedPrecondition
-                    .error("a transaction needs a Paxos, Raft or primary-replica keyspace"));
-            }
-        };
-        if self.placement.map().catalog().version() < version {
-            return Err(ErrorKind::FailedPrecondition.error(format_args!(
-                "a transaction needs cluster version {version}: upgrade all nodes, and then run \
-                 `evenkeel cluster upgrade`"
-            )));
+        if !route.has_leaders() {
+            return Err(ErrorKind::FailedPrecondition
+                .error("a transaction needs a Paxos, Raft or primary-replica keyspace"));
         }
         Ok(route)
     }

@@ -19,7 +19,6 @@ use crate::api::Execution;
 use crate::command::Statement;
 use crate::command::transfer::{CHECK_ONLY, Page, WITH_VALUE, WITHOUT_VALUE, transfer_key};
 use crate::command::{Invocation, OwnedInvocation, codec, payload};
-use crate::context::Feature;
 use crate::diagnostics::buggify::batch_limit;
 use crate::evaluation::{EvalError, STRING_SIZE_MAX};
 use crate::placement::Route;
@@ -52,8 +51,8 @@ impl Node {
     fn has_transfers(&self, keyspace: u8) -> bool {
         match self.placement.route(keyspace) {
             Some(Route::MultiMaster(_)) | None => false,
-            Some(Route::Consensus(shards)) if shards.are_ranges() => false,
-            Some(_) => self.context.supports(Feature::LargeValues),
+            Some(Route::Consensus(shards)) => !shards.are_ranges(),
+            Some(_) => true,
         }
     }
 

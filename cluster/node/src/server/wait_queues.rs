@@ -10,7 +10,6 @@ use futures_util::FutureExt;
 
 use crate::command::Wanted;
 use crate::config::ClusterMode;
-use crate::context::Feature;
 use crate::diagnostics::observe::digest;
 use crate::placement::Route;
 use crate::pubsub::LengthRead;
@@ -22,11 +21,7 @@ impl Node {
     pub(super) fn queue_node(&self, keyspace: u8, key: &[u8]) -> ReplicaId {
         let slot = slots::slot(key);
         let leader = match self.placement.route(keyspace) {
-            _ if self.context.config().mode == ClusterMode::Redirect
-                || !self.context.supports(Feature::WaitQueues) =>
-            {
-                None
-            }
+            _ if self.context.config().mode == ClusterMode::Redirect => None,
             Some(Route::Consensus(shards)) => {
                 self.leader_reports.leader_of(self.router.group_of_key(shards, slot, key))
             }
@@ -95,9 +90,7 @@ impl Node {
             // Each client gets a lasting error from its own pop.
             other => return other.error_kind().filter(|it| !it.is_transient()).map(|_| u64::MAX),
         }
-        let is_supported =
-            matches!(wanted, Wanted::Element(_)) || self.context.supports(Feature::WaitQueues);
-        if !read.needs_count || !is_supported {
+        if !read.needs_count {
             return Some(1);
         }
         match self.invoke(*keyspace, &wanted.length_query(key).borrowed(), order).reply().await {

@@ -191,7 +191,7 @@ impl CatchUp {
         has_failed: bool,
     ) -> Option<LogPins<'_>> {
         let sender = &self.snapshot_sender;
-        if sender.prefers_live_copy(number, to, has_failed) {
+        if sender.prefers_live_copy(number, has_failed) {
             let copy = sender.send_live_copy(number, to).await?;
             return self.pin_until(number, copy.wait_until_installed()).await;
         }
@@ -228,8 +228,7 @@ impl CatchUp {
     }
 
     /// Whether no segment with an entry from `first` on has been released. Sending only a prefix is
-    /// useless if a snapshot must follow, and would refill a follower that discarded its keys to
-    /// make space for that snapshot.
+    /// useless if a snapshot must follow.
     fn has_entries(&self, number: u32, first: LogIndex) -> bool {
         let group = self.groups.get(number);
         let engine = self.storage.engine();
@@ -243,7 +242,6 @@ impl CatchUp {
             .map(|location| location.segment);
         let mut segments = segments.filter(|segment| before.replace(*segment) != Some(*segment));
         segments.all(|segment| engine.has_segment(segment))
-            || PlantedBug::LogSentBeforeSnapshot.is_planted()
     }
 
     /// Reads a batch of consecutive entries from the log, starting at `first`. Returns `None` if

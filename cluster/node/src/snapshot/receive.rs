@@ -17,6 +17,7 @@ use evenkeel_core::planted::PlantedBug;
 use evenkeel_core::probes::Probe;
 use evenkeel_engine::ValueType;
 use evenkeel_engine::batch::{KEY_SIZE_MAX, VALUE_SIZE_MAX};
+use evenkeel_engine::compaction::HEADROOM_DELETE_SEGMENTS;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -36,7 +37,6 @@ use evenkeel_wire::peer::messages::{
 
 use self::live_copy::Inbox;
 use self::samples::VersionSample;
-use self::space::SpaceReservation;
 use crate::api::NodeStatus;
 use crate::context::{NodeContext, PLACEMENT_GROUP};
 use crate::diagnostics::buggify::{BuggifyPoint, buggify_at};
@@ -53,7 +53,6 @@ use crate::transport::{Peers, codec};
 mod discard;
 mod live_copy;
 mod samples;
-mod space;
 
 /// Maximum size of the encoded state in a snapshot, excluding items. No valid sender reaches it.
 const STATE_SIZE_MAX: usize = 1 << 30;
@@ -77,7 +76,6 @@ pub(crate) struct SnapshotReceiver {
     version_samples: RefCell<BTreeMap<u32, VersionSample>>,
     /// A checkpoint is waiting for the snapshots in `inbound`, so new ones are refused.
     is_paused: Cell<bool>,
-    reservation: SpaceReservation,
     snapshots_installed: Cell<u64>,
 }
 
@@ -145,7 +143,6 @@ impl SnapshotReceiver {
             live_copies: RefCell::default(),
             version_samples: RefCell::default(),
             is_paused: Cell::default(),
-            reservation: SpaceReservation::default(),
             snapshots_installed: Cell::default(),
         })
     }
@@ -169,9 +166,6 @@ impl SnapshotReceiver {
         }
         if self.is_paused.get() {
             return self.refuse_snapshot(from, begin.id, "a checkpoint is pending");
-        }
-        if !self.admits_snapshot(number) {
-            return self.refuse_snapshot(from, begin.id, "low on disk space");
         }
         let checkpoints = self.groups.get(number).checkpoints();
         let state = begin.state.to_vec();
@@ -199,9 +193,6 @@ impl SnapshotReceiver {
             return self.refuse_snapshot(from, chunk.id, "unknown snapshot");
         };
         if !self.has_space_for_snapshot(inbound.begin.shard) {
-            if self.quota.is_out_of_space() {
-                self.note_abandoned(inbound);
-            }
             transfers.retain(|_, inbound| inbound.begin.id != chunk.id);
             return self.refuse_snapshot(from, chunk.id, "no space for the snapshot");
         }
@@ -215,7 +206,6 @@ impl SnapshotReceiver {
         }
 
         inbound.last_frame_us = runtime::clock::monotonic_us();
-        self.reservation.note_arrival();
         inbound.state.extend_from_slice(&chunk.state);
         let mut written = None;
         for item in chunk.items {
@@ -274,16 +264,29 @@ impl SnapshotReceiver {
         !transfers.is_empty()
     }
 
+    /// Whether the log can take another chunk of the group's snapshot.
+    ///
+    /// Unapplied entries that wait for the snapshot reserve space until it is installed, so each
+    /// could wait for the other forever. To prevent that, space is granted beyond the limit until
+    /// the grant covers their reservation.
+    fn has_space_for_snapshot(&self, number: u32) -> bool {
+        if !self.storage.is_backlogged() && self.quota.is_out_of_space() {
+            let reserved = 2 * self.groups.get(number).unapplied().bytes();
+            if self.storage.engine().granted_space() < reserved {
+                self.quota.grant_space_plus(HEADROOM_DELETE_SEGMENTS + 1);
+            }
+        }
+        !self.storage.is_backlogged() && !self.quota.is_out_of_space()
+    }
+
     /// Refuses new snapshots while a checkpoint waits for those in flight.
     pub(crate) fn set_paused(&self, is_paused: bool) {
         self.is_paused.set(is_paused);
     }
 
-    /// Abandons the snapshot that is being received for a group, if there is one.
-    pub(crate) fn abandon(self: &Rc<Self>, number: u32) {
-        if let Some(inbound) = self.inbound.borrow_mut().remove(&number) {
-            self.note_abandoned(&inbound);
-        }
+    /// Abandons the snapshot that is being received for a group, if there is one. The next attempt is a live copy.
+    pub(crate) fn abandon(&self, number: u32) {
+        self.inbound.borrow_mut().remove(&number);
     }
 
     /// Returns the number of groups that count on this node's vote and are sending it a snapshot.

@@ -41,12 +41,10 @@ pub(crate) fn step(
     overlay: &Overlay,
     slots: Range<u16>,
     upto: LogIndex,
-    from: Option<u64>,
+    from: u64,
 ) -> Result<(Reply, Vec<Write>), Missing> {
     let mut old = Deletes::default();
-    let is_full =
-        from.is_none_or(|from| from == 0) && !old.add_old_keys(store, slots.clone(), upto)?;
-    let Some(from) = from else { return Ok((old.count(), old.writes)) };
+    let is_full = from == 0 && !old.add_old_keys(store, slots.clone(), upto)?;
     let Some(start) = Place::of(from) else { return Ok((invalid_cursor(), Vec::new())) };
     let (deletes, next) = match is_full {
         true => (old, Some(from)),

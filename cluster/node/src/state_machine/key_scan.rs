@@ -11,7 +11,6 @@ use std::cell::Cell;
 use std::ops::Range;
 
 use bytes::Bytes;
-use evenkeel_core::consensus::LogIndex;
 use evenkeel_core::planted::PlantedBug;
 use evenkeel_engine::store::{Due, Rank, Spilled, Store, UnspilledKey};
 use evenkeel_runtime as runtime;
@@ -24,8 +23,6 @@ use crate::command::scan::{self, Filter, Place, is_listed};
 use crate::diagnostics::buggify::{BuggifyPoint, buggify_at};
 use crate::evaluation::{REPLY_SIZE_MAX, Write, value_size};
 use crate::long_work;
-use crate::state_machine::flushdb;
-use crate::state_machine::overlay::Overlay;
 use crate::state_machine::view::{Missing, is_expired};
 
 /// Upper limit on the `COUNT` of one `SCAN` call, which blocks the node while it runs.
@@ -85,11 +82,9 @@ pub(crate) fn evaluate(
             }
         }
         AllKeys::DbSize => Reply::Integer(count(store, slots, now_ms) as i64),
-        // Only an older release forwards these as commands instead of `Task::FlushDb`.
-        AllKeys::FlushDb | AllKeys::FlushAll => {
-            return flushdb::step(store, &Overlay::default(), slots, LogIndex(u64::MAX), None);
+        AllKeys::FlushDb | AllKeys::FlushAll | AllKeys::KeyRange(_) => {
+            Reply::error("ERR malformed request from a peer")
         }
-        AllKeys::KeyRange(_) => Reply::error("ERR malformed range request from a peer"),
     };
 
     Ok((reply, Vec::new()))

@@ -76,7 +76,7 @@ pub(crate) enum MetaRecord {
     Checkpoint { index: u32, count: u32, bytes: Vec<u8> },
     /// One part of another `MetaRecord`. The parts of one group are consecutive.
     Part { index: u32, count: u32, bytes: Vec<u8> },
-    /// Records of these keyspaces follow. Used in the placement group, from cluster version 2 on.
+    /// Records of these keyspaces follow. Used in the placement group.
     Keyspaces(KeyspacesRecord),
     /// Used in the placement group, from cluster version 7 on.
     PeerLengths(PeerLengths),

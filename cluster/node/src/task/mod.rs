@@ -69,9 +69,8 @@ pub(crate) enum Task {
     /// the cursor `from` on. See `state_machine::flushdb`.
     ///
     /// The reply is an array of the number of deleted keys and, unless the shard is done, the next
-    /// cursor. Without a cursor, only the keys up to `upto` are deleted and the reply is their
-    /// number.
-    FlushDb { upto: LogIndex, from: Option<u64> },
+    /// cursor.
+    FlushDb { upto: LogIndex, from: u64 },
     /// Run `KEYRANGE` in those of `groups` that the receiving node leads. See
     /// `state_machine::range`.
     Range { command: OwnedInvocation, groups: Vec<u32> },
@@ -179,7 +178,7 @@ impl Request {
     pub(crate) fn size(&self) -> usize {
         match &self.task {
             Task::Command(command) => command.arguments().iter().map(Bytes::len).sum(),
-            Task::Transaction(all) => Statement::size_of_all(&all.statements, true),
+            Task::Transaction(all) => Statement::size_of_all(&all.statements),
             Task::Step(step) => prost::Message::encoded_len(step),
             Task::Evict(request) => prost::Message::encoded_len(request),
             _ => 0,

@@ -93,7 +93,7 @@ pub(crate) struct KeyStates {
     /// Only coordinators of release 0.5.0 use it.
     #[prost(uint64, tag = "5")]
     pub(crate) commit_count: u64,
-    /// From the leader's `ScriptClock`, or 0 from an earlier release.
+    /// From the leader's `ScriptClock`.
     #[prost(uint64, tag = "6")]
     pub(crate) time_us: u64,
 }

@@ -11,6 +11,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use evenkeel_core::consensus::ReplicaId;
 use evenkeel_core::placement::PlacementMap;
+use evenkeel_core::placement::catalog::VERSION_SERVED_MIN;
 use evenkeel_runtime as runtime;
 use evenkeel_runtime::net::{TcpListener, TcpReader, TcpStream, TcpWriter};
 use evenkeel_wire::peer::messages::{Forward, Hello, Join, JoinReply};
@@ -598,12 +599,16 @@ fn check_hello(hello: &Hello, me: &NodeIdentity) -> Result<(), String> {
             hello.to
         ));
     }
-    if hello.version_max < version || version < hello.version_min {
+    if version < hello.version_min {
         return Err(format!(
-            "it supports protocol versions {} to {}, and this node only {version}; run compatible \
-             releases",
-            hello.version_min, hello.version_max
+            "it needs protocol version {}, and this node has only {version}; run compatible releases",
+            hello.version_min
         ));
+    }
+    if hello.version_max < VERSION_SERVED_MIN {
+        return Err(
+            "its release is older than 0.5.0; stop it, and start it with this release".to_owned()
+        );
     }
     Ok(())
 }

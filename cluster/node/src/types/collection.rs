@@ -347,7 +347,7 @@ pub(crate) fn each<'a, I, T>(
 fn too_large(kind: Kind, size: usize) -> EvalError<'static> {
     past_limit(format!(
         "ERR the {} would take {} bytes or more, at most {VALUE_SIZE_MAX} are allowed with the range \
-         partitioner, and in memory below cluster version 4",
+         partitioner",
         kind.name(),
         size
     ))

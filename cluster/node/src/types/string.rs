@@ -248,9 +248,7 @@ impl<'v, 'a> Evaluation<'v, 'a> {
     }
 
     pub(crate) fn check_size(&self, size: usize) -> Result<'a, ()> {
-        let Chunking { strings, sparse_strings, .. } = self.view.chunking();
-        let max =
-            if strings && sparse_strings { SPARSE_SIZE_MAX } else { string_size_max(strings) };
+        let max = if self.view.chunking().strings { SPARSE_SIZE_MAX } else { VALUE_SIZE_MAX };
         if size <= max {
             return Ok(());
         }

@@ -2,7 +2,7 @@
 //!
 //! The first block of the save file is a `Manifest`. Each further block has one byte, which is 1 if
 //! its keys have been read, and then replication entries. `cache` has the keyspace id 0.
-//! From cluster version 6 on, the last block has the byte 2 and a `Trailer`.
+//! Except in a file of release 0.4.0, the last block has the byte 2 and a `Trailer`.
 //!
 //! **Invariant.** No client sees a saved value that was replaced while the node was down:
 //!
@@ -16,7 +16,7 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 
-use evenkeel_core::placement::catalog::{KeyspaceId, VERSION_KEYSPACES};
+use evenkeel_core::placement::catalog::KeyspaceId;
 use evenkeel_core::planted::PlantedBug;
 use evenkeel_core::primary_replica::SavedCopies;
 use evenkeel_engine::save_file::Stamp;
@@ -29,7 +29,7 @@ use self::save::Source;
 use crate::api::WarmStart;
 use crate::cache::{LocalCache, MemoryKeyspaces};
 use crate::config::{SaveFile, WarmRestartOptions};
-use crate::context::{Feature, NodeContext};
+use crate::context::NodeContext;
 use crate::memory_pool::MemoryPool;
 use crate::placement::Placement;
 use crate::primary_replica::PrimaryReplica;
@@ -58,7 +58,7 @@ pub(crate) struct WarmRestart {
     /// `Some` from the start until the save.
     options: RefCell<Option<WarmRestartOptions>>,
     is_enabled: Cell<bool>,
-    /// `cache` is on disk anyway, so it is saved whatever the setting and the cluster version.
+    /// `cache` is on disk anyway, so it is saved whatever the setting.
     has_disk_tier: Cell<bool>,
     /// `None` if the node has found no save file.
     start: Cell<Option<WarmStart>>,
@@ -104,7 +104,7 @@ impl WarmRestart {
         self.options.replace(Some(options));
     }
 
-    /// Makes the save file durably invalid. Must precede the first peer or client, and needs the
+    /// Makes the save file durably invalid. Must precede the first write to a keyspace, and needs the
     /// engine's task.
     pub(crate) async fn invalidate_file(&self) {
         while !self.storage.engine_mut().forget_stop() {
@@ -112,16 +112,13 @@ impl WarmRestart {
         }
     }
 
-    /// Keeps the disk tier of `cache` from serving until the map shows whether it was flushed.
-    pub(crate) fn withhold_disk_tier(self: &Rc<Self>, cache: &Rc<LocalCache>) {
-        let map = self.placement.map();
-        let may_miss_flush = 1 < map.nodes().len() && VERSION_KEYSPACES <= map.catalog().version();
-        if !may_miss_flush || PlantedBug::DiskTierMissesFlush.is_planted() {
+    /// Keeps the disk tier of `cache` from serving until the map shows whether it was flushed after `flush_count`.
+    pub(crate) fn withhold_disk_tier(self: &Rc<Self>, cache: &Rc<LocalCache>, flush_count: u64) {
+        if self.placement.map().nodes().len() == 1 || PlantedBug::DiskTierMissesFlush.is_planted() {
             return;
         }
 
         cache.withhold_disk_tier();
-        let flush_count = map.catalog().flush_count();
         let this = Rc::clone(self);
         let cache = Rc::clone(cache);
         drop(runtime::spawn(async move {
@@ -151,7 +148,7 @@ impl WarmRestart {
     /// Starts the shutdown timeout, unless it has started. Returns whether the node will save its shards.
     pub(crate) fn begin_stop(&self) -> bool {
         self.stop_begun_us.update(|begun_us| begun_us.or_else(|| Some(monotonic_us())));
-        self.saves_all()
+        self.is_enabled.get()
     }
 
     pub(crate) fn has_keys_to_save(&self) -> bool {
@@ -171,7 +168,6 @@ impl WarmRestart {
         let timeout_us = options.shutdown_timeout.as_micros() as u64;
         let stop_begun_us = self.stop_begun_us.get().unwrap_or(started_us);
         let deadline_us = stop_begun_us + timeout_us;
-        let stop_begun_us = self.context.supports(Feature::SaveTrailer).then_some(stop_begun_us);
         let stamp = self.stamp(self.storage.engine().generation());
         let engine = &self.context.config().engine;
 
@@ -206,10 +202,6 @@ impl WarmRestart {
         if self.is_clock_trusted() { self.context.wall_ms() } else { 0 }
     }
 
-    fn saves_all(&self) -> bool {
-        self.is_enabled.get() && self.context.supports(Feature::WarmRestarts)
-    }
-
     fn caches(&self) -> impl Iterator<Item = (KeyspaceId, Rc<LocalCache>)> {
         self.stores.all().into_iter().map(|(id, cache)| (id.unwrap_or(CACHE_ID), cache))
     }
@@ -217,8 +209,8 @@ impl WarmRestart {
     fn caches_to_save(&self) -> Vec<(KeyspaceId, Rc<LocalCache>)> {
         let has_cleared_cache = self.primary_replica.flush_all.has_cleared_cache();
         let is_saved = |id: KeyspaceId| match id {
-            CACHE_ID => has_cleared_cache && (self.saves_all() || self.has_disk_tier.get()),
-            _ => self.saves_all(),
+            CACHE_ID => has_cleared_cache && (self.is_enabled.get() || self.has_disk_tier.get()),
+            _ => self.is_enabled.get(),
         };
         self.caches().filter(|(id, cache)| is_saved(*id) && !cache.store().is_empty()).collect()
     }
@@ -319,7 +311,8 @@ impl WarmRestart {
     /// Takes the stores that have keys, all in one instant, so that no transaction is saved in part.
     fn take_keys(&self) -> (Manifest, Vec<Source>) {
         let host = &self.primary_replica.host;
-        let copies = if self.saves_all() { host.prepare_save() } else { SavedCopies::default() };
+        let copies =
+            if self.is_enabled.get() { host.prepare_save() } else { SavedCopies::default() };
         let map = self.placement.map().clone();
         let mut sources = Vec::new();
         for (id, cache) in self.caches_to_save() {

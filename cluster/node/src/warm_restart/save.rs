@@ -44,7 +44,7 @@ pub(super) struct Target<'a> {
     /// Keys that have expired by this time are left out.
     pub(super) now_ms: u64,
     /// `None` if the file gets no trailer.
-    pub(super) stop_begun_us: Option<u64>,
+    pub(super) stop_begun_us: u64,
 }
 
 /// Collects entries into blocks.
@@ -108,10 +108,7 @@ pub(super) async fn write(
     let written = blocks.add_all(sources).await;
 
     let is_writable = written.as_ref().err().is_none_or(|it| it.kind() == io::ErrorKind::TimedOut);
-    let ended = match stop_begun_us.filter(|_| is_writable) {
-        Some(begun_us) => blocks.add_trailer(begun_us),
-        None => Ok(()),
-    };
+    let ended = if is_writable { blocks.add_trailer(stop_begun_us) } else { Ok(()) };
     let finished = blocks.writer.finish(written.is_ok() && ended.is_ok());
     written.and(ended).and(finished)
 }

@@ -39,7 +39,7 @@ pub struct Hello {
     /// otherwise empty.
     #[prost(string, tag = "31")]
     pub peer_address: String,
-    /// Uptime of the sender's process in microseconds. Older releases send 0.
+    /// Uptime of the sender's process in microseconds.
     #[prost(uint64, tag = "32")]
     pub age_us: u64,
     /// True if the sender has received nothing from the receiver for some time, which means that
@@ -51,8 +51,7 @@ pub struct Hello {
     /// in the first `Hello` on a connection.
     #[prost(message, repeated, tag = "34")]
     pub bootstrap_tokens: Vec<KnownMember>,
-    /// Sequence number of the last durable record in the sender's on-disk log. Older releases send
-    /// 0.
+    /// Sequence number of the last durable record in the sender's on-disk log.
     #[prost(uint64, tag = "35")]
     pub durable: u64,
 }
@@ -129,8 +128,7 @@ pub struct Forward {
     /// locally.
     #[prost(bool, tag = "28")]
     pub progress: bool,
-    /// Restricts the `FLUSHDB` in `commands` to keys written at or before this log index. Older
-    /// releases ignore the field and delete all keys.
+    /// Restricts the `FLUSHDB` in `commands` to keys written at or before this log index.
     #[prost(uint64, optional, tag = "29")]
     pub flush_upto: Option<u64>,
     /// Runs the `KEYRANGE` in `commands` on those of these shards that the receiver leads. The
@@ -145,7 +143,7 @@ pub struct Forward {
     pub is_retry: bool,
     /// After the keys selected by `flush_upto`, also deletes all other keys from this scan cursor
     /// on. The reply is then an array of the number deleted and, unless the scan is complete, the
-    /// next cursor. Older releases ignore the field and reply with the number only.
+    /// next cursor.
     #[prost(uint64, optional, tag = "32")]
     pub flush_from: Option<u64>,
 }
@@ -306,8 +304,8 @@ pub struct SnapshotItem {
     /// The value.
     #[prost(bytes = "bytes", tag = "2")]
     pub value: Bytes,
-    /// The key's version, which is the log index of the entry that wrote it. From cluster version 3 on,
-    /// the highest byte is the type of the value. In a live copy, 0 deletes the key.
+    /// The key's version, which is the log index of the entry that wrote it.
+    /// The highest byte is the type of the value. In a live copy, 0 deletes the key.
     #[prost(uint64, tag = "3")]
     pub version: u64,
     /// Expiry time in Unix milliseconds, or 0 for no expiry.
@@ -407,6 +405,9 @@ pub struct JoinReply {
     /// survives the loss of the responder's disk.
     #[prost(message, repeated, tag = "6")]
     pub known_members: Vec<KnownMember>,
+    /// The cluster version of the responder's first map. 0 while it has none, and from release 0.5.0.
+    #[prost(uint32, tag = "7")]
+    pub first_version: u32,
 }
 
 /// An incarnation of a member that some node has seen and recorded.

@@ -26,7 +26,7 @@ pub enum Message {
     Request(Request),
     /// Its result.
     Response(Response),
-    /// A request on a counter or a collection, or a batch, which is sent only from cluster version 5 on.
+    /// A request on a counter or a collection, or a batch.
     TypedRequest(Box<TypedRequest>),
 }
 
@@ -197,7 +197,7 @@ pub struct Response {
 }
 
 impl Write {
-    /// Exempts the write from the limits on one node's siblings. Earlier releases ignore it.
+    /// Exempts the write from the limits on one node's siblings.
     pub const RESTORE_FLAG: u8 = 1;
 }
 

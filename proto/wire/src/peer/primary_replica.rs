@@ -46,19 +46,14 @@ pub enum Message {
     /// The results of forwarded commands.
     Responses(Responses),
     /// An encoded change of primaries, which the receiver proposes for a sender that may not reach
-    /// the placement group's leader. Needs cluster version 3.
+    /// the placement group's leader.
     Proposal(Bytes),
-    /// No value in the sender's primary-replica keyspaces has more bytes. Needs cluster version 3.
+    /// No value in the sender's primary-replica keyspaces has more bytes.
     ValueSize(u32),
-    /// A frame between two nodes whose link is broken. Needs cluster version 3.
+    /// A frame between two nodes whose link is broken.
     Relayed(Relayed),
-    /// A `Batch` with the epoch of its sender's map, which is not 0. Earlier releases read it as a `Batch`.
-    BatchAtEpoch(Batch, u64),
-    /// Needs cluster version 4.
+    /// A replica asks for chunk tables.
     MissingTables(MissingTables),
-    /// `Requests` whose writes the sender may repeat, unless their ids are below this number. Needs cluster
-    /// version 5.
-    RepeatableRequests(Requests, u64),
 }
 
 /// A replica asks for copies of the chunk tables that a batch has changed and that it lacks.
@@ -73,8 +68,7 @@ pub struct MissingTables {
     pub bytes_max: u64,
 }
 
-/// A frame that a third node passes on unchanged: `Requests` or `Responses`, and from cluster version 5 on those
-/// of a replication stream.
+/// A frame that a third node passes on unchanged: `Requests`, `Responses`, or one of a replication stream.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Relayed {
     /// The node that wrote the frame.
@@ -149,36 +143,9 @@ pub struct Batch {
     /// The encoded entries. See `Entry`.
     #[prost(bytes = "bytes", tag = "5")]
     pub entries: Bytes,
-}
-
-/// The fields of `Batch`, which cannot get another without breaking its users, and the map epoch.
-#[derive(prost::Message)]
-struct BatchBody {
-    #[prost(fixed64, tag = "1")]
-    sender: u64,
-    #[prost(fixed64, tag = "2")]
-    receiver: u64,
-    #[prost(uint64, tag = "3")]
-    previous: u64,
-    #[prost(uint64, tag = "4")]
-    round: u64,
-    #[prost(bytes = "bytes", tag = "5")]
-    entries: Bytes,
+    /// The epoch of the sender's placement map.
     #[prost(uint64, tag = "6")]
-    map_epoch: u64,
-}
-
-impl BatchBody {
-    fn new(batch: &Batch, map_epoch: u64) -> BatchBody {
-        let Batch { sender, receiver, previous, round, entries } = batch.clone();
-        BatchBody { sender, receiver, previous, round, entries, map_epoch }
-    }
-
-    fn into_message(self) -> Message {
-        let BatchBody { sender, receiver, previous, round, entries, map_epoch } = self;
-        let batch = Batch { sender, receiver, previous, round, entries };
-        if map_epoch == 0 { Message::Batch(batch) } else { Message::BatchAtEpoch(batch, map_epoch) }
-    }
+    pub map_epoch: u64,
 }
 
 /// The reply to a `Batch`.
@@ -207,28 +174,9 @@ pub struct Requests {
     /// The requests, in the order of their ids.
     #[prost(message, repeated, tag = "2")]
     pub requests: Vec<Request>,
-}
-
-/// The fields of `Requests`, which cannot get another without breaking its users, and that of
-/// `Message::RepeatableRequests`.
-#[derive(PartialEq, prost::Message)]
-struct RequestsBody {
-    #[prost(fixed64, tag = "1")]
-    run_id: u64,
-    #[prost(message, repeated, tag = "2")]
-    requests: Vec<Request>,
+    /// The sender may repeat its writes, unless their ids are below this.
     #[prost(uint64, optional, tag = "3")]
-    settled_below: Option<u64>,
-}
-
-impl RequestsBody {
-    fn into_message(self) -> Message {
-        let requests = Requests { run_id: self.run_id, requests: self.requests };
-        match self.settled_below {
-            Some(id) => Message::RepeatableRequests(requests, id),
-            None => Message::Requests(requests),
-        }
-    }
+    pub settled_below: Option<u64>,
 }
 
 /// A command, a transaction or a `WATCH` for one shard.
@@ -285,8 +233,8 @@ pub struct Response {
     /// `Request::id`.
     #[prost(uint64, tag = "1")]
     pub id: u64,
-    /// The reply in RESP3. Empty if the request was refused, and may be sent again. From cluster version 5
-    /// on, `?` if a write was executed but not committed.
+    /// The reply in RESP3. Empty if the request was refused, and may be sent again. `?` if a write was
+    /// executed but not committed.
     #[prost(bytes = "bytes", tag = "2")]
     pub reply: Bytes,
 }
@@ -301,16 +249,8 @@ impl Message {
         match self {
             Message::Heartbeat(body) => encode_body(self.kind(), body, target),
             Message::Batch(body) => encode_body(self.kind(), body, target),
-            Message::BatchAtEpoch(batch, epoch) => {
-                encode_body(self.kind(), &BatchBody::new(batch, *epoch), target)
-            }
             Message::Ack(body) => encode_body(self.kind(), body, target),
             Message::Requests(body) => encode_body(self.kind(), body, target),
-            Message::RepeatableRequests(requests, id) => {
-                let Requests { run_id, requests } = requests.clone();
-                let body = RequestsBody { run_id, requests, settled_below: Some(*id) };
-                encode_body(self.kind(), &body, target)
-            }
             Message::Responses(body) => encode_body(self.kind(), body, target),
             Message::Proposal(body) => encode_body(self.kind(), body, target),
             Message::Relayed(body) => encode_body(self.kind(), body, target),
@@ -327,7 +267,7 @@ impl Message {
     #[must_use]
     pub fn to_relayed(&self, from: u64, to: u64) -> Message {
         let body = match self {
-            Message::BatchAtEpoch(batch, epoch) => BatchBody::new(batch, *epoch).encode_to_vec(),
+            Message::Batch(batch) => batch.encode_to_vec(),
             Message::Ack(ack) => ack.encode_to_vec(),
             Message::MissingTables(missing) => missing.encode_to_vec(),
             _ => panic!("only the frames of a stream are relayed in this way"),
@@ -338,9 +278,9 @@ impl Message {
     pub(super) fn kind(&self) -> u8 {
         match self {
             Message::Heartbeat(_) => HEARTBEAT,
-            Message::Batch(_) | Message::BatchAtEpoch(..) => BATCH,
+            Message::Batch(_) => BATCH,
             Message::Ack(_) => ACK,
-            Message::Requests(_) | Message::RepeatableRequests(..) => REQUESTS,
+            Message::Requests(_) => REQUESTS,
             Message::Responses(_) => RESPONSES,
             Message::Proposal(_) => PROPOSAL,
             Message::ValueSize(_) => VALUE_SIZE,
@@ -352,11 +292,11 @@ impl Message {
     pub(super) fn decode(kind: u8, body: Bytes) -> Result<Message, PeerError> {
         match kind {
             HEARTBEAT => Heartbeat::decode(body).map(Message::Heartbeat),
-            BATCH => BatchBody::decode(body).map(BatchBody::into_message),
+            BATCH => Batch::decode(body).map(Message::Batch),
             ACK => Ack::decode(body).map(Message::Ack),
             REQUESTS => reader::requests(&body)
-                .map_or_else(|| RequestsBody::decode(body), Ok)
-                .map(RequestsBody::into_message),
+                .map_or_else(|| Requests::decode(body), Ok)
+                .map(Message::Requests),
             RESPONSES => reader::responses(&body)
                 .map_or_else(|| Responses::decode(body), Ok)
                 .map(Message::Responses),

@@ -138,12 +138,10 @@ pub enum Kind {
     Sharded = 2,
     /// The changes of all keys. The name is empty.
     Changes = 3,
-    /// The elements of a key that blocked clients wait for. The name is the keyspace number and the key.
-    Elements = 4,
-    /// The commands of all clients, for `MONITOR`. The name is empty. Needs cluster version 5.
+    /// The commands of all clients, for `MONITOR`. The name is empty.
     Commands = 5,
     /// The hash slots whose changes the sender does not need. The name has a bit for each slot, and replaces the
-    /// previous one. Needs cluster version 6.
+    /// previous one.
     QuietSlots = 6,
 }
 
@@ -164,7 +162,7 @@ pub struct Subscription {
 /// A published message.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Publication {
-    /// `Channel`, `Sharded` or `Elements`.
+    /// `Channel` or `Sharded`.
     #[prost(enumeration = "Kind", tag = "1")]
     pub kind: i32,
     /// The channel.

@@ -1,5 +1,5 @@
-//! The frame that carries consensus messages together with the terms that Raft needs. It is sent from
-//! cluster version 3 on, and only if a message has terms.
+//! The frame that carries consensus messages together with the terms that Raft needs. It is sent
+//! only if a message has terms.
 
 use alloc::vec::Vec;
 

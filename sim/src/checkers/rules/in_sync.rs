@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use evenkeel_core::consensus::ReplicaId;
-use evenkeel_core::placement::catalog::{CatalogCommand, Change, ShardId, VERSION_CACHE};
+use evenkeel_core::placement::catalog::{CatalogCommand, Change, ShardId};
 use evenkeel_core::placement::{PlacementMap, slots};
 use evenkeel_core::primary_replica::Serving;
 use evenkeel_node::node::Node;
@@ -57,7 +57,7 @@ impl InSync {
         let proposed = open_proposal.into_iter().flat_map(|(replicas, _)| replicas);
 
         let listed = BTreeSet::from_iter(primary.in_sync.voters.iter().chain(proposed).copied());
-        (primary.epoch == epoch && is_upgraded(map)).then(|| Vec::from_iter(listed))
+        (primary.epoch == epoch).then(|| Vec::from_iter(listed))
     }
 
     /// Compares the copies whenever the primary takes all of its writes to be committed.
@@ -200,7 +200,7 @@ pub(super) fn check_discard(map: &PlacementMap, id: ShardId, node: NodeIndex) ->
         primary.in_sync.voters.iter().chain(heir).any(|it| host_of(map, *it) == Some(node));
     require!(
         "listed-copy-is-kept",
-        !is_listed || !is_upgraded(map),
+        !is_listed,
         "discards a copy on which the map of epoch {} counts",
         map.epoch()
     );
@@ -216,7 +216,7 @@ pub(crate) fn replica_without(
     part: &[u8],
 ) -> Option<ReplicaId> {
     let rules = world.rules.borrow();
-    let map = rules.map().filter(|map| is_upgraded(map))?;
+    let map = rules.map()?;
     let entry = map.catalog().numbered(keyspace)?;
     let shard = usize::from(entry.shard_of(slots::slot(key)));
     let primary = entry.shards.get(shard)?.primary.as_ref()?;
@@ -231,11 +231,6 @@ pub(crate) fn replica_without(
     };
     let mut replicas = primary.in_sync.voters.iter().copied();
     replicas.find(|it| has_part(*it) == Some(false) && has_part(primary.node) == Some(true))
-}
-
-/// Below this version, a primary refills replicas that are still listed.
-fn is_upgraded(map: &PlacementMap) -> bool {
-    VERSION_CACHE <= map.catalog().version()
 }
 
 pub(super) fn running(world: &World, map: &PlacementMap, member: ReplicaId) -> Option<Rc<Node>> {

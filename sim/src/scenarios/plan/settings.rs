@@ -13,7 +13,7 @@ use super::{Knobs, Plan};
 pub(crate) enum Setting {
     /// The number of voters that an operator gives each shard of `default` at the start.
     Voters,
-    /// The cluster version at the start. An operator raises it during the run.
+    /// The cluster version of the first map. The nodes raise it to 6, and an operator further during the run.
     ClusterVersion,
     /// The named workloads have this many times their clients, each as many times slower. Requests then
     /// keep arriving while earlier ones wait.
@@ -28,8 +28,6 @@ pub(crate) enum Setting {
     ZoneLatencyMs,
     /// One of those zones is then cut off for this many seconds.
     ZoneOutageS,
-    /// With 0, nodes send no live copies, as during an upgrade from a release that has none.
-    LiveCopies,
     /// The nodes are the members of servers that have this many each.
     Members,
     /// Until healing, a server has this many at every second start.
@@ -37,7 +35,7 @@ pub(crate) enum Setting {
 }
 
 impl Setting {
-    const ALL: [Setting; 11] = [
+    const ALL: [Setting; 10] = [
         Setting::Voters,
         Setting::ClusterVersion,
         Setting::ClientsTimes,
@@ -46,7 +44,6 @@ impl Setting {
         Setting::FailureTimeoutMs,
         Setting::ZoneLatencyMs,
         Setting::ZoneOutageS,
-        Setting::LiveCopies,
         Setting::Members,
         Setting::MembersAfterRestart,
     ];
@@ -61,7 +58,6 @@ impl Setting {
             Setting::FailureTimeoutMs => "failure_timeout_ms",
             Setting::ZoneLatencyMs => "zone_latency_ms",
             Setting::ZoneOutageS => "zone_outage_s",
-            Setting::LiveCopies => "live_copies",
             Setting::Members => "members",
             Setting::MembersAfterRestart => "members_after_restart",
         }
@@ -77,7 +73,6 @@ impl Setting {
             Setting::FailureTimeoutMs => 250..=5_000,
             Setting::ZoneLatencyMs => 20..=150,
             Setting::ZoneOutageS => 1..=3_600,
-            Setting::LiveCopies => 0..=1,
             Setting::Members => 2..=node_count.min(MEMBER_COUNT_MAX.into()) as u64,
             Setting::MembersAfterRestart => 1..=node_count.min(MEMBER_COUNT_MAX.into()) as u64 - 1,
         }

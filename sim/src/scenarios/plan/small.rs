@@ -7,7 +7,6 @@
 
 use std::time::Duration;
 
-use evenkeel_core::placement::catalog::VERSION_SUPPORTED;
 use evenkeel_core::probes::Probe;
 
 use self::subjects::{Need, Subject};
@@ -185,15 +184,12 @@ fn draw_settings(plan: &mut Plan, subject: &Subject, needs: &[Need], random: &Ra
     let has_more_voters = 3 < plan.node_count
         && !needs.contains(&Need::SpareNode)
         && random.child(Setting::Voters.name()).below(4) != 0;
-    let has_typed_clients = knobs.has_workload(NamedWorkload::TypedClients);
-    let version_min = subject.version_min.max(if has_typed_clients { 3 } else { 1 });
-    let versions = [1, 2, 3, 3, 4, 5].map(|version| version_min.max(version));
     // The checkers of a cache expect it to evict only at its own budget.
     let may_share_memory = subject.is_durable() && !knobs.cache_disk;
     let settings = [
         has_more_voters.then_some((Setting::Voters, plan.node_count as u64)),
-        draw(Setting::ClusterVersion, 5, &versions)
-            .filter(|_| version_min < VERSION_SUPPORTED.into()),
+        draw(Setting::ClusterVersion, 8, &[3, 6, 6])
+            .filter(|_| !knobs.has_workload(NamedWorkload::WarmRestart)),
         draw(Setting::ClientsTimes, 2, &[2, 4, 8]),
         draw(Setting::PatienceMs, 5, &[40 + 8 * knobs.round_trip().as_millis() as u64]),
         draw(Setting::MemoryPoolKib, 4, &[128, 512]).filter(|_| may_share_memory),
@@ -359,7 +355,7 @@ mod tests {
         let all = Vec::from_iter((0..1000).map(|seed| plan(seed, None).knobs));
         let values = |setting| BTreeSet::from_iter(all.iter().filter_map(|it| it.setting(setting)));
         assert_eq!(values(Setting::Voters), [4, 5].into());
-        assert_eq!(values(Setting::ClusterVersion), [1, 2, 3, 4, 5].into());
+        assert_eq!(values(Setting::ClusterVersion), [3, 6].into());
         assert_eq!(values(Setting::ClientsTimes), [2, 4, 8].into());
         assert!(!values(Setting::PatienceMs).is_empty());
         let entries = all.iter().flat_map(|knobs| &knobs.buggify);

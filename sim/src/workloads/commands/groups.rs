@@ -10,7 +10,7 @@ use super::detours;
 use super::mix::Mix;
 use super::{PREFIX, Shared};
 use crate::random::Random;
-use crate::scenarios::plan::{NamedWorkload, Replication, Setting};
+use crate::scenarios::plan::{NamedWorkload, Replication};
 use crate::simulation::World;
 use crate::workloads::keyspaces::{splits, words};
 
@@ -107,9 +107,7 @@ impl Group {
         let theme = *random.pick(&mix.themes);
         let has_many_keys = client.workload == NamedWorkload::ManyKeys;
         let is_private = has_many_keys || random.below(100) < mix.private_percent;
-        // Before the current version, not every mode has transactions across shards.
-        let is_current = knobs.setting(Setting::ClusterVersion).is_none();
-        let can_span = is_current && !knobs.redirect;
+        let can_span = knobs.promises_one_redis();
         let (tag_count, keys_per_tag, key_padding) = match theme {
             _ if has_many_keys => (1, MANY_KEYS_COUNT, MANY_KEYS_PADDING),
             // In redirect mode, all keys of a command must be in one shard.
@@ -129,7 +127,7 @@ impl Group {
         };
         let mut generator = Generator::new(random.next_u64(), options);
         generator.enable_unique_values(mix.padding_max);
-        if theme.is_none() && mix.has_collections && is_current {
+        if theme.is_none() && mix.has_collections {
             generator.enable_streams();
             // Their sequences rely on finding the keys as they have left them.
             if is_private && client.keyspace.mode == Replication::Paxos && random.coin() {

@@ -9,7 +9,7 @@ use evenkeel_model::Theme::{
 use super::client::clock_error_ms;
 use super::keyspace::Keyspace;
 use crate::random::Random;
-use crate::scenarios::plan::{Knobs, NamedWorkload, Replication, Setting};
+use crate::scenarios::plan::{Knobs, NamedWorkload, Replication};
 use crate::simulation::World;
 
 /// Memory budget in bytes that holds the collections of all groups.
@@ -119,21 +119,16 @@ impl Mix {
         // A few large values would fill a small log.
         let share = if knobs.log_size_max == 0 { 8 } else { 64 };
         self.padding_max = self.padding_max.min(knobs.segment_size as usize / share);
-        let version = knobs.setting(Setting::ClusterVersion).unwrap_or(u64::MAX);
         if keyspace.mode == Replication::MultiMaster {
             (self.private_percent, self.multi_percent, self.padding_max) = (100, 0, 2_000);
             self.script_percent = 0;
-            self.has_collections &= 5 <= version;
-        }
-        if version < 3 {
-            (self.has_collections, self.script_percent) = (false, 0);
         }
         for theme in &mut self.themes {
             let needs_collections =
                 matches!(theme, Some(Appends | SortedSets | FieldTtls | Lifetimes));
             // Each field that may or may not have expired doubles the states of the model.
             if needs_collections && !self.has_collections
-                || *theme == Some(FieldTtls) && (version < 4 || clock_error_ms(&world.plan) != 0)
+                || *theme == Some(FieldTtls) && clock_error_ms(&world.plan) != 0
                 || matches!(theme, Some(Appends | FieldTtls))
                     && keyspace.mode == Replication::MultiMaster
             {

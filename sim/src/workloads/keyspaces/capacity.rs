@@ -13,7 +13,7 @@ use evenkeel_wire::reply::Reply;
 use super::draw_settings;
 use super::probe::{self, Probe};
 use crate::random::Random;
-use crate::scenarios::plan::{NamedWorkload, Replication, Setting};
+use crate::scenarios::plan::{NamedWorkload, Replication};
 use crate::simulation::check_phase::SERVE_TIMEOUT;
 use crate::simulation::{World, world};
 
@@ -62,9 +62,6 @@ async fn fill_and_free(world: &World, mode: Replication) -> Result<(), String> {
         _ if world.plan.knobs.log_size_max != 0 && world.plan.knobs.reconfigured => return Ok(()),
         _ if world.plan.knobs.log_size_max != 0 => (1, 0, 30_000),
         // Other keys than these would be spilled to disk without end.
-        Replication::Paxos if world.plan.knobs.setting(Setting::ClusterVersion).is_some() => {
-            return Ok(());
-        }
         Replication::Paxos => {
             settings = settings.and("ORDERED", "yes");
             (8, 4_000, 1)
@@ -106,9 +103,8 @@ async fn fill_and_free(world: &World, mode: Replication) -> Result<(), String> {
 
 /// Returns a policy under which a cache fills up.
 fn draw_policy(world: &World) -> EvictionPolicy {
-    let has_volatile = world.plan.knobs.setting(Setting::ClusterVersion).is_none();
     let mut policies = vec![Eviction::None.into(); 3];
-    policies.extend(EvictionPolicy::all().filter(|policy| has_volatile && policy.spares_keys()));
+    policies.extend(EvictionPolicy::all().filter(|policy| policy.spares_keys()));
     *Random::new(world.plan.seed, "filled policy").pick(&policies)
 }
 

@@ -11,7 +11,7 @@ use evenkeel_wire::reply::Reply;
 use super::refills::select;
 use crate::random::Random;
 use crate::reports::text::describe;
-use crate::scenarios::plan::{NamedWorkload, Setting};
+use crate::scenarios::plan::NamedWorkload;
 use crate::simulation::World;
 use crate::workloads::named::{NamedClient, PREFIX};
 use crate::workloads::push_session::PushSession;
@@ -67,10 +67,7 @@ impl NamedClient for Client {
             ["hash", "bitmap"].map(|name| format!("{PREFIX}{name}{}", operand / 2 % 2));
         let [other_hash, other_bitmap] =
             ["hash", "bitmap"].map(|name| format!("{PREFIX}{name}{}", 1 - operand / 2 % 2));
-        let has_earlier_version = world.plan.knobs.setting(Setting::ClusterVersion).is_some();
         let reply = match verb {
-            // Earlier cluster versions refuse such a string.
-            "string" if has_earlier_version => return Some(()),
             "string" | "mark" => use_string(session, verb, operand).await?,
             "write" => {
                 let fields = (0..FIELD_COUNT).map(|field| format!(" {field} {operand}"));
@@ -115,8 +112,6 @@ impl NamedClient for Client {
             }
             // The parts of a payload are lost with all copies of their shard.
             Reply::Error(text) if text.contains("evicted or flushed") => true,
-            // Until the upgrade, `BITOP` has the limit of the earlier release.
-            Reply::Error(text) if text.contains("combine fewer keys") => has_earlier_version,
             _ => !matches!(
                 reply.error_kind(),
                 Some(ErrorKind::Rejected | ErrorKind::InvalidPeerReply)

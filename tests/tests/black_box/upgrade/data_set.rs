@@ -1,11 +1,11 @@
 //! Keys of every kind that a cluster version can store, with the replies that they must give. The
 //! files in `testdata/releases` hold these keys, so those of a released version must not change.
 
-use super::EXPIRY_MS;
 use crate::backup_keyspaces::ok;
 use crate::cluster::wait_until;
 use crate::resp::{Reply, Resp, words};
 
+const EXPIRY_MS: i64 = 4_000_000_000_000;
 /// Enough for a collection of several chunks.
 const ELEMENT_COUNT: usize = 300;
 

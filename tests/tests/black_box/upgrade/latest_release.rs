@@ -1,9 +1,9 @@
 //! Rolling upgrades from the latest release.
 
 use super::cluster_version::{cli, has_newest_version, status};
-use super::{LATEST, RELEASES, Release, data_set, restart};
+use super::{LATEST, RELEASES, Release, data_set, launch, restart, stop};
 use crate::backup_keyspaces::exits_with;
-use crate::binary::{TempDir, command_of, evenkeel, run};
+use crate::binary::{TempDir, command_of, evenkeel, run, signal};
 use crate::cluster::{Cluster, LONG_REQUEST_TIMEOUT, free_ports, wait_until};
 use crate::crash::{Load, check_history};
 use crate::metrics::Paused;
@@ -30,20 +30,10 @@ fn append(cluster: &Cluster, node: u16, count: usize) {
 #[test]
 #[ignore = "ci"]
 fn collections_streams_raft_and_ranges_work_throughout_a_rolling_upgrade() {
-    upgrade_under_load(LATEST);
-}
-
-#[test]
-#[ignore = "run by .ci/upgrades"]
-fn manual_a_rolling_upgrade_can_skip_the_latest_release() {
-    upgrade_under_load(RELEASES[RELEASES.len() - 2]);
-}
-
-fn upgrade_under_load(release: Release) {
-    let version = release.version;
+    let version = LATEST.version;
     let temp = TempDir::new();
-    let Some(cluster) = start(&temp, release, 3, "6") else { return };
-    let old = &release.binary().unwrap();
+    let Some(cluster) = start(&temp, LATEST, 3, "6") else { return };
+    let old = &LATEST.binary().unwrap();
     let new = evenkeel();
     data_set::create_keyspaces(&mut cluster.connect(1), version);
     data_set::write(&mut cluster.connect(1), version, "0");
@@ -121,4 +111,38 @@ fn a_node_asks_the_members_on_its_idle_links_before_it_raises_the_version() {
     drop(paused);
     wait_until("the version is raised", || upgrade().code == Some(0));
     assert!(has_newest_version(&cluster));
+}
+
+#[test]
+#[ignore = "run by .ci/upgrades"]
+fn manual_an_older_release_needs_a_full_stop_and_keeps_its_saved_keys() {
+    let release = RELEASES[RELEASES.len() - 2];
+    let temp = TempDir::new();
+    let Some(cluster) = start(&temp, release, 3, "6") else { return };
+    data_set::create_keyspaces(&mut cluster.connect(1), release.version);
+    data_set::write(&mut cluster.connect(1), release.version, "0");
+    let in_shared = |node, command| {
+        let client = &mut cluster.connect(node);
+        check(client, "SELECT shared", "OK");
+        client.ask(command)
+    };
+    assert_eq!(in_shared(1, "SET session saved"), Reply::Simple("OK".to_owned()));
+
+    // A single node waits, and can go back.
+    stop(&cluster, 1);
+    let _waiting = launch(&cluster, 1, evenkeel());
+    let log = || std::fs::read_to_string(cluster.config_of(1).with_file_name("log")).unwrap();
+    wait_until("the node says why it waits", || log().contains("its release is older than 0.5.0"));
+    data_set::write(&mut cluster.connect(2), release.version, "1");
+    let _rolled_back = restart(&cluster, 1, &release.binary().unwrap());
+    wait_until("the cluster is ready", || cli(&cluster, "cluster ready").code == Some(0));
+
+    (1..=3).for_each(|node| signal(cluster.node_process_id(node).unwrap(), "TERM"));
+    wait_until("all have exited", || (1..=3).all(|node| cluster.node_process_id(node).is_none()));
+    let _nodes = [1, 2, 3].map(|node| launch(&cluster, node, evenkeel()));
+    assert_eq!(status(&cluster)["cluster_version"], 6);
+    for step in ["0", "1"] {
+        data_set::check(&mut cluster.connect(3), release.version, step);
+    }
+    assert_eq!(words(in_shared(2, "GET session")), "saved");
 }

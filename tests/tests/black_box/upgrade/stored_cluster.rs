@@ -2,16 +2,18 @@
 //! first was stopped, and the others were killed with a log after their checkpoints. Node 1 is encrypted and has a disk
 //! tier. From cluster version 6 on, node 3 has two members.
 
-use std::path::Path;
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
 
 use super::stored_data::{PREFIXES, cli, pack, unpack, write_key};
-use super::{RELEASES, Release, data_set};
+use super::{LATEST, RELEASES, Release, data_set};
 use crate::binary::{Process, TempDir, command_of, evenkeel, signal};
 use crate::cluster::{LONG_REQUEST_TIMEOUT, free_ports, wait_until};
 use crate::node_budget;
 use crate::resp::{Reply, Resp, check, words};
 
 const MEMBERS_VERSION: usize = 6;
+const RAISING: &str = "raising the cluster version";
 /// With `cached_value`, about 200 more than the memory of `cache` holds.
 const CACHED_COUNT: usize = 700;
 /// The host of the peer addresses in the archives. Opened nodes dial these too, so no other test may listen there.
@@ -29,10 +31,12 @@ struct Nodes<'a> {
 impl Nodes<'_> {
     fn start(&self) -> [Process; 3] {
         let processes = [1, 2, 3].map(|node| self.start_node(node));
-        for port in self.port..self.port + 3 {
-            wait_until("the node listens", || Resp::connect(port).is_ok());
-        }
+        (1..=3).for_each(|node| self.wait_until_listening(node));
         processes
+    }
+
+    fn wait_until_listening(&self, node: u16) {
+        wait_until("the node listens", || Resp::connect(self.port + node - 1).is_ok());
     }
 
     fn start_node(&self, node: u16) -> Process {
@@ -63,7 +67,16 @@ impl Nodes<'_> {
 
         let mut serve = command_of(self.binary);
         serve.arg("serve").args(settings.iter().flat_map(|setting| ["--set", setting]));
+        serve.stderr(File::create(self.log_of(node)).unwrap());
         Process::spawn(serve.current_dir(self.directory).envs([LONG_REQUEST_TIMEOUT]))
+    }
+
+    fn log_of(&self, node: u16) -> PathBuf {
+        self.directory.join(format!("node-{node}.stderr"))
+    }
+
+    fn wait_for_log(&self, node: u16, text: &str) {
+        wait_until(text, || fs::read_to_string(self.log_of(node)).unwrap().contains(text));
     }
 
     fn connect(&self, node: u16) -> Resp {
@@ -100,7 +113,7 @@ fn stop(process: &mut Process) {
 
 #[test]
 #[ignore = "ci"]
-fn the_cluster_of_each_release_opens_whole_and_can_be_upgraded() {
+fn the_cluster_of_each_release_opens_whole_after_a_crash_and_without_one_node() {
     node_budget::reserve(4);
     for release in RELEASES {
         let temp = unpack(&archive(release));
@@ -114,8 +127,28 @@ fn the_cluster_of_each_release_opens_whole_and_can_be_upgraded() {
             port,
         };
 
-        let [_first, mut second, _third] = nodes.start();
+        // Without a quorum, a node with an old map must not serve.
+        let mut first = nodes.start_node(1);
+        if release.version < LATEST.version {
+            nodes.wait_for_log(1, RAISING);
+            assert!(Resp::connect(port).is_err());
+
+            // Both crash, before the raise is committed or while it spreads.
+            let second = nodes.start_node(2);
+            let is_early = release.version.is_multiple_of(2);
+            nodes.wait_for_log(2, if is_early { RAISING } else { "placement map" });
+            drop((first, second));
+            first = nodes.start_node(1);
+        }
+
+        let mut second = nodes.start_node(2);
+        [1, 2].into_iter().for_each(|node| nodes.wait_until_listening(node));
+        assert!(words(nodes.connect(1).ask("INFO evenkeel")).contains("cluster_version:6"));
         nodes.check_keys(2);
+
+        let _third = nodes.start_node(3);
+        nodes.wait_until_listening(3);
+        nodes.check_keys(3);
         if 2 <= release.version {
             assert!(words(nodes.connect(3).ask("EVENKEEL AUTH USER LIST")).contains("shop"));
         }
@@ -134,6 +167,7 @@ fn the_cluster_of_each_release_opens_whole_and_can_be_upgraded() {
         nodes.wait_for("cluster ready");
         stop(&mut second);
         nodes.check_keys(1);
+        drop(first);
     }
 }
 
@@ -187,7 +221,7 @@ fn manual_a_release_without_an_archive_gets_one_of_a_cluster() {
         drop((second, third));
         stop(&mut first);
         // A copy of the save file is never loaded.
-        std::fs::remove_file(temp.path.join("node-1/saved-keys")).ok();
+        fs::remove_file(temp.path.join("node-1/saved-keys")).ok();
         pack(&temp.path, &archive(release));
     }
 }

@@ -33,7 +33,13 @@ pub(super) fn unpack(archive: &str) -> TempDir {
 
 pub(super) fn pack(directory: &Path, archive: &str) {
     let mut tar = Command::new("tar");
-    tar.args(["--sparse", "--hole-detection=raw", "--numeric-owner", "--exclude=./key"]);
+    tar.args([
+        "--sparse",
+        "--hole-detection=raw",
+        "--numeric-owner",
+        "--exclude=./key",
+        "--exclude=*.stderr",
+    ]);
     output_of(tar.args(["-czf", archive, "-C"]).arg(directory).arg("."));
 }
 
@@ -81,17 +87,13 @@ fn the_data_directory_and_the_backups_of_each_release_open_whole() {
         }
         let client = &mut Resp::connect(redis_port).unwrap();
         ["SET new 1", "SELECT 1"].iter().for_each(|command| check(client, command, "OK"));
-        if version < REDIS_PORT_VERSION {
-            for command in ["FLUSHDB", "CONFIG SET notify-keyspace-events KEA"] {
-                check(client, command, "run `evenkeel cluster upgrade`");
-            }
-        } else {
+        wait_until("the database exists", || client.ask("GET new") == Reply::Null);
+        if REDIS_PORT_VERSION <= version {
             assert_eq!(words(client.ask("GET database")), "one");
             assert_eq!(words(client.ask(&format!("EVALSHA {SCRIPT_DIGEST} 0"))), "7");
         }
         let upgrade = format!("cluster upgrade --address 127.0.0.1:{}", node.resp_port);
         cli(evenkeel(), &node.temp.path, &upgrade);
-        wait_until("the database exists", || client.ask("GET new") == Reply::Null);
         check_keys(&node, version);
     }
 }

@@ -96,9 +96,7 @@ pub(super) fn join(target: &ClusterTarget, name: &str) -> Result<(), Failure> {
     if nodes.iter().any(|node| node.name == name && node.votes == 0) {
         let rebalancer = block_on(async { rebalancer::fetch(&mut open(target).await?).await });
         let remedy = match rebalancer {
-            Ok(Some(it)) if it.is_active() => {
-                "the rebalancer or `evenkeel cluster balance` assigns some"
-            }
+            Ok(it) if it.is_active() => "the rebalancer or `evenkeel cluster balance` assigns some",
             _ => "run `evenkeel cluster balance` to assign some",
         };
         print_notice(&format!("the node has no votes (replicas) yet; {remedy}"));

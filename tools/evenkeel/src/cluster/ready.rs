@@ -63,7 +63,7 @@ async fn check_voters(
 ) -> Result<(), Failure> {
     let wanted = member_count.min(VOTER_COUNT_SAFE);
     let count = report.all_shards().filter(|shard| shard.voters.len() < wanted).count();
-    if count != 0 && rebalancer::fetch(connection).await?.is_some_and(|it| it.has_work()) {
+    if count != 0 && rebalancer::fetch(connection).await?.has_work() {
         return Err(not_ready(format!("{count} shards wait for the rebalancer to add voters")));
     }
     Ok(())

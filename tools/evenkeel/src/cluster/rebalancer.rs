@@ -11,7 +11,7 @@ use serde::Serialize;
 use super::{POLL_INTERVAL, open};
 use crate::arguments::ClusterTarget;
 use crate::connection::Connection;
-use crate::connection::replies::{Info, field, integer, list, string};
+use crate::connection::replies::{field, integer, list, string};
 use crate::failure::{Exit, Failure};
 use crate::input::{self, SECONDS};
 use crate::output::{Output, print_notice, write_out, write_table};
@@ -83,10 +83,6 @@ pub(super) fn run(command: &RebalancerCommand) -> Result<(), Failure> {
     };
     let status = block_on(async {
         let mut connection = open(target).await?;
-        if fetch(&mut connection).await?.is_none() {
-            return Err(Failure::new(Exit::Failed, "the node's release has no rebalancer")
-                .hint("Upgrade every node first."));
-        }
         match command {
             RebalancerCommand::Wait { .. } => wait(&mut connection, target.timeout_s).await,
             _ => call(&mut connection, &words).await,
@@ -99,13 +95,8 @@ pub(super) fn run(command: &RebalancerCommand) -> Result<(), Failure> {
     write_out(text.as_bytes())
 }
 
-/// Returns `None` if the node's release has no rebalancer.
-pub(crate) async fn fetch(connection: &mut Connection) -> Result<Option<Rebalancer>, Failure> {
-    let info = Info::of(connection.call(&[b"INFO", b"evenkeel"]).await?)?;
-    match info.word("rebalancer_state").is_empty() {
-        true => Ok(None),
-        false => call(connection, "STATUS").await.map(Some),
-    }
+pub(crate) async fn fetch(connection: &mut Connection) -> Result<Rebalancer, Failure> {
+    call(connection, "STATUS").await
 }
 
 #[expect(clippy::disallowed_methods, reason = "a CLI timeout uses real time")]

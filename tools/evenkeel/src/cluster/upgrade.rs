@@ -5,17 +5,13 @@ use evenkeel_runtime::block_on;
 use super::open;
 use crate::arguments::ClusterTarget;
 use crate::connection::replies::{Info, integer};
-use crate::failure::{Exit, Failure};
+use crate::failure::Failure;
 use crate::output::{Output, write_out};
 
 pub(super) fn run(target: &ClusterTarget) -> Result<(), Failure> {
     let (before, after) = block_on(async {
         let mut connection = open(target).await?;
         let info = Info::of(connection.call(&[b"INFO", b"evenkeel"]).await?)?;
-        if info.number("cluster_version_supported") == 0 {
-            let message = format!("`{}` runs an older release", info.word("node_name"));
-            return Err(Failure::new(Exit::Failed, message).hint("Upgrade every node first."));
-        }
         let version = connection.call(&[b"EVENKEEL", b"UPGRADE"]).await?;
         Ok((info.number("cluster_version"), integer(&version).unsigned_abs()))
     })?;

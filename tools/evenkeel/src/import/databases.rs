@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use evenkeel_core::placement::catalog::{MEMORY_AUTO, Mode, VERSION_BULK_WORK};
+use evenkeel_core::placement::catalog::{MEMORY_AUTO, Mode};
 use evenkeel_engine::limits::VALUE_SIZE_MAX;
 use evenkeel_node::api::keyspace_limits::MULTI_MASTER_COLLECTION_SIZE_MAX;
 use evenkeel_node::api::redis_port::{DATABASE_COUNT, database_name};
@@ -29,8 +29,6 @@ pub(super) struct Targets {
     pub(super) caches: BTreeMap<String, bool>,
     /// The keyspace of database 0 of the Redis port.
     first: String,
-    /// The cluster version does not allow large collections in memory.
-    is_old: bool,
     /// Whether `default` has a default TTL.
     pub(super) default_has_ttl: bool,
 }
@@ -88,7 +86,6 @@ impl Targets {
             }
         }
 
-        let version = listing::cluster_version(&mut connection).await?;
         let caches = listed.iter().filter_map(|it| {
             let is_in_memory = !it.replication.parse().is_ok_and(Mode::is_durable);
             (is_in_memory || it.is_cache_on_disk()).then(|| (it.name.clone(), is_in_memory))
@@ -99,7 +96,6 @@ impl Targets {
             absent: BTreeSet::new(),
             caches: caches.collect(),
             first,
-            is_old: version.is_some_and(|version| version < VERSION_BULK_WORK.into()),
             default_has_ttl,
         };
         match in_url.filter(|number| !targets.by_database.contains_key(number)) {
@@ -148,7 +144,7 @@ impl Targets {
             )),
             Ok(Mode::Paxos | Mode::Raft) if !keyspace.replication.contains("+range") => None,
             Ok(Mode::PrimaryReplica) if keyspace.memory_bytes_max == MEMORY_AUTO => None,
-            Ok(Mode::PrimaryReplica) if !self.is_old => Some((
+            Ok(Mode::PrimaryReplica) => Some((
                 keyspace.memory_bytes_max as usize,
                 "the collection is larger than the keyspace's memory budget",
             )),

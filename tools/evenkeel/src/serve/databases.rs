@@ -1,4 +1,4 @@
-//! Creates databases 1 to 15 of `listen.redis` when a node starts, or once the cluster version allows.
+//! Creates databases 1 to 15 of `listen.redis` when a node starts.
 
 use std::time::Duration;
 

@@ -53,10 +53,6 @@ impl fmt::Display for Counts {
 /// Returns the cluster's accounts for a backup, or why the node refuses them.
 pub(super) async fn read(cluster: &mut SnapshotClient) -> Result<Result<Vec<u8>, String>, Failure> {
     match export(cluster).await {
-        // Release 0.1.0 has no accounts.
-        Err(ClientError::Server(text)) if text.starts_with("ERR unknown subcommand") => {
-            Ok(Ok(Vec::new()))
-        }
         Err(ClientError::Server(text)) if text.starts_with("NOPERM") => {
             Ok(Err(format!("it has no users, roles and API keys ({text})")))
         }

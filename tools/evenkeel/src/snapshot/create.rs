@@ -136,10 +136,8 @@ async fn write(arguments: &CreateArguments, output: &mut Output) -> Step<Written
     let document = accounts.as_deref().unwrap_or_default();
     backup::write(&mut source, output, header, keyspaces, document).await?;
 
-    if survey.has_keyspaces() {
-        let later = source.client.request(&listing::LIST).await.map_err(failure)?;
-        survey.check_none_dropped(&listing::parse(&later)).map_err(Stop::Lost)?;
-    }
+    let later = source.client.request(&listing::LIST).await.map_err(failure)?;
+    survey.check_none_dropped(&listing::parse(&later)).map_err(Stop::Lost)?;
     Ok(Written { survey, accounts_refusal: accounts.err() })
 }
 

@@ -124,11 +124,7 @@ pub(super) async fn create_missing(
                 let Keyspace { number, shards, replication, .. } = found.clone();
                 let altered = Keyspace { number, shards, replication, ..keyspace.clone() };
                 if keyspace.mode() == found.mode() && altered != *found {
-                    // Below cluster version 5, the policy is fixed.
-                    if define(cluster, "ALTER", &altered).await.is_err() {
-                        let altered = Keyspace { eviction: found.eviction.clone(), ..altered };
-                        define(cluster, "ALTER", &altered).await.map_err(failure)?;
-                    }
+                    define(cluster, "ALTER", &altered).await.map_err(failure)?;
                 }
             }
             Some(_) => (),
@@ -186,10 +182,7 @@ pub(super) fn differences(wanted: &[Keyspace], existing: &[Keyspace]) -> Vec<Str
 }
 
 pub(super) async fn list(cluster: &mut SnapshotClient) -> Result<Vec<Keyspace>, Failure> {
-    cluster.keyspaces().await.map_err(failure)?.ok_or_else(|| {
-        Failure::new(Exit::Usage, "the backup has keyspaces, which the node's release lacks")
-            .hint("Upgrade all nodes, then run the restore again.")
-    })
+    Ok(cluster.keyspaces().await.map_err(failure)?.unwrap_or_default())
 }
 
 /// Sends `CREATE` or `ALTER`. If that is rejected, sends it without the number of replicas, which
@@ -200,7 +193,7 @@ async fn define(
     keyspace: &Keyspace,
 ) -> Result<(), ClientError> {
     let mut settings = Vec::from(settings(keyspace));
-    // Earlier releases reject these options.
+    // Some modes refuse these options, even with their defaults.
     let defaults = [("PARTITIONER", Partitioner::Slots.name()), NO_JITTER, UNORDERED, REFUSING];
     settings.retain(|(name, value)| !defaults.contains(&(name, value)));
     let words = |omitted: &str| {

@@ -33,7 +33,7 @@ impl Scan {
     pub(super) async fn page(&mut self, cursor: u64) -> Result<(u64, Vec<Bytes>), ClientError> {
         let cursor = cursor.to_string();
         let reply = loop {
-            // Earlier releases have only the second form.
+            // The first form also works if the firewall has disabled `SCAN`.
             let words: &[&[u8]] = match self.is_scan_disabled {
                 true => &[
                     b"EVENKEEL",

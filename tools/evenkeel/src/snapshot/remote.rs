@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use evenkeel_client::ClientError;
 use evenkeel_client::snapshot::{self, SnapshotClient, SnapshotInfo, is_retryable};
-use evenkeel_gateway::backup::{DEFAULT_NAME, Dump, Source, Step, Stop};
+use evenkeel_gateway::backup::{Dump, Source, Step, Stop};
 use evenkeel_node::api::SnapshotBegun;
 use evenkeel_wire::backup::{Keyspace, Sibling};
 
@@ -43,12 +43,8 @@ impl RemoteSource {
 }
 
 impl Source<Failure> for RemoteSource {
-    async fn begin(&mut self, keyspace: &Keyspace, shard: u16) -> Step<SnapshotBegun, Failure> {
-        let begun = match keyspace.name.as_str() {
-            DEFAULT_NAME => self.client.begin(shard).await,
-            name => self.client.begin_in(name, shard).await,
-        };
-        Ok(to_begun(begun.map_err(failure)?))
+    async fn begin_first(&mut self) -> Step<SnapshotBegun, Failure> {
+        Ok(to_begun(self.client.begin(0).await.map_err(failure)?))
     }
 
     async fn begin_all(&mut self, keyspaces: &[&Keyspace]) -> Step<Vec<SnapshotBegun>, Failure> {

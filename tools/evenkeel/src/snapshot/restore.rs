@@ -96,9 +96,8 @@ async fn restore(
     loop {
         let has_default_ttl = client.has_default_ttl();
         let (is_last, mut outcomes) = if current.is_some_and(is_multi_master) {
-            let batch = read_batch(source, &mut report, (&mut deferred, if_absent), |it| {
-                SiblingsItem::of(it, has_default_ttl)
-            })?;
+            let batch =
+                read_batch(source, &mut report, (&mut deferred, if_absent), SiblingsItem::of)?;
             (batch.is_last, batch.write(&mut client, if_absent).await)
         } else {
             let batch = read_batch(source, &mut report, (&mut deferred, if_absent), |it| {

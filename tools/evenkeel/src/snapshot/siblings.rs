@@ -10,7 +10,7 @@ use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 
 use super::multi_master::{parse_siblings, read_command};
-use super::writer::{Outcome, PROVISIONAL_EXPIRY_MS, Restorable};
+use super::writer::{Outcome, Restorable};
 
 /// The causal context with which a write replaces nothing.
 const EMPTY_CONTEXT: &[u8] = b"-";
@@ -22,14 +22,7 @@ pub(super) struct SiblingsItem {
     siblings: Vec<Sibling>,
     /// The expiry time of each sibling, as text.
     deadlines: Vec<String>,
-    has_default_ttl: bool,
-    /// Whether writes have the option `RESTORE`, which earlier releases refuse.
-    uses_restore: bool,
-    /// The only sibling has `PROVISIONAL_EXPIRY_MS` in place of no expiry time.
-    needs_persist: bool,
     stage: Stage,
-    /// Number of nodes that have refused a sibling.
-    refusal_count: usize,
 }
 
 /// The next command for a key.
@@ -43,48 +36,26 @@ enum Stage {
         index: usize,
         context: Vec<u8>,
     },
-    Persist,
 }
 
 impl SiblingsItem {
     /// Returns `None` if the entry's value is not a list of siblings.
-    pub(super) fn of(entry: &Entry<'_>, has_default_ttl: bool) -> Option<SiblingsItem> {
+    pub(super) fn of(entry: &Entry<'_>) -> Option<SiblingsItem> {
         let siblings = Sibling::visible(Sibling::decode_all(entry.value)?, clock::wall_ms());
-        let mut item = SiblingsItem {
+        Some(SiblingsItem {
             key: entry.key.to_vec(),
             deadlines: siblings.iter().map(|it| it.expires_at_ms.to_string()).collect(),
             siblings,
-            has_default_ttl,
-            uses_restore: true,
-            needs_persist: false,
             stage: Stage::Read,
-            refusal_count: 0,
-        };
-        if item.siblings.len() == 1 {
-            item.use_plain_writes();
-        }
-        Some(item)
-    }
-
-    fn use_plain_writes(&mut self) {
-        self.uses_restore = false;
-        // `PERSIST` would apply to all siblings, so several of them keep the provisional time.
-        let is_alone = self.siblings.len() == 1;
-        for (sibling, deadline) in self.siblings.iter_mut().zip(&mut self.deadlines) {
-            if self.has_default_ttl && sibling.expires_at_ms == 0 {
-                (sibling.expires_at_ms, self.needs_persist) = (PROVISIONAL_EXPIRY_MS, is_alone);
-                *deadline = PROVISIONAL_EXPIRY_MS.to_string();
-            }
-        }
+        })
     }
 
     /// Continues after the first `count` siblings, which the cluster has.
     fn continue_after(&mut self, count: usize) -> Option<Outcome> {
-        self.stage = match (count < self.siblings.len(), self.needs_persist) {
-            (true, _) => Stage::Write { index: count, context: EMPTY_CONTEXT.to_vec() },
-            (false, true) => Stage::Persist,
-            (false, false) => return Some(Outcome::Restored),
-        };
+        if self.siblings.len() <= count {
+            return Some(Outcome::Restored);
+        }
+        self.stage = Stage::Write { index: count, context: EMPTY_CONTEXT.to_vec() };
         None
     }
 }
@@ -102,7 +73,6 @@ impl Restorable for SiblingsItem {
         match self.stage {
             Stage::Read | Stage::Delete => self.siblings.len() + 2,
             Stage::Write { index, .. } => self.siblings.len() + 1 - index,
-            Stage::Persist => 1,
         }
     }
 
@@ -110,7 +80,6 @@ impl Restorable for SiblingsItem {
         let (index, context) = match &self.stage {
             Stage::Read => return read_command(&self.key).to_vec(),
             Stage::Delete => return vec![b"DEL", &self.key],
-            Stage::Persist => return vec![b"PERSIST", &self.key],
             Stage::Write { index, context } => (*index, context),
         };
         let mut words: Vec<&[u8]> = match &self.siblings[index] {
@@ -120,14 +89,13 @@ impl Restorable for SiblingsItem {
                 vec![b"VSET", &self.key, value, context, b"PXAT", self.deadlines[index].as_bytes()]
             }
         };
-        words.extend(self.uses_restore.then_some(&b"RESTORE"[..]));
+        words.push(b"RESTORE");
         words
     }
 
     fn advance(&mut self, reply: &Reply, if_absent: bool) -> Option<Outcome> {
         match self.stage {
             Stage::Write { index, .. } => return self.continue_after(index + 1),
-            Stage::Persist => return Some(Outcome::Restored),
             Stage::Delete => return self.continue_after(0),
             Stage::Read if reply.is_error() => {
                 self.stage = Stage::Delete;
@@ -139,11 +107,6 @@ impl Restorable for SiblingsItem {
             return Some(Outcome::refused(self.key(), "cannot parse the reply to VGET"));
         };
         let found = Sibling::visible(found, clock::wall_ms());
-        let is_persisted =
-            |it: &Sibling| it.expires_at_ms == 0 && it.value == self.siblings[0].value;
-        if self.needs_persist && matches!(&found[..], [only] if is_persisted(only)) {
-            return Some(Outcome::Restored);
-        }
         if !found.is_empty() && self.siblings.starts_with(&found) {
             return self.continue_after(found.len());
         }
@@ -161,21 +124,6 @@ impl Restorable for SiblingsItem {
     fn restart(&mut self) {
         self.stage = Stage::Read;
     }
-
-    /// Without `RESTORE`, the siblings that one node writes to a key are limited, and those of a
-    /// backup may come from several nodes.
-    fn try_next_node(&mut self, node_count: usize) -> bool {
-        if self.uses_restore {
-            self.use_plain_writes();
-            return true;
-        }
-        self.refusal_count += 1;
-        1 < self.siblings.len() && self.refusal_count < node_count
-    }
-
-    fn node_offset(&self) -> usize {
-        self.refusal_count
-    }
 }
 
 #[cfg(test)]
@@ -190,7 +138,7 @@ mod tests {
     fn writes(siblings: &[Sibling], found: &[&str], if_absent: bool) -> Vec<String> {
         let value = Sibling::encode_all(siblings);
         let entry = Entry { key: b"k", value: &value, expires_at_ms: 0 };
-        let mut item = SiblingsItem::of(&entry, false).unwrap();
+        let mut item = SiblingsItem::of(&entry).unwrap();
         let details =
             |value| Reply::Array(vec![Reply::bulk(value), Reply::Integer(5), Reply::Integer(-1)]);
         let found = Reply::Array(found.iter().map(details).collect());
@@ -218,7 +166,7 @@ mod tests {
 
     #[test]
     fn another_value_is_replaced_unless_the_restore_merges() {
-        assert_eq!(writes(&[sibling("a")], &["x"], false), ["VSET k a seen"]);
+        assert_eq!(writes(&[sibling("a")], &["x"], false), ["VSET k a seen RESTORE"]);
         assert!(writes(&[sibling("a")], &["x"], true).is_empty());
     }
 

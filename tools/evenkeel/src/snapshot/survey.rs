@@ -39,10 +39,6 @@ impl Survey {
         }
     }
 
-    pub(super) fn has_keyspaces(&self) -> bool {
-        !self.keyspaces.is_empty()
-    }
-
     /// Returns the line of the summary that names the keyspaces whose keys are left out.
     pub(super) fn describe_caches(&self) -> String {
         match &Vec::from_iter(self.in_memory())[..] {

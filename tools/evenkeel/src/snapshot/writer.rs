@@ -57,11 +57,6 @@ pub(crate) trait Restorable {
     /// idempotent commands.
     fn restart(&mut self) {}
 
-    /// Takes a refusal. Returns whether another of the cluster's nodes may accept the command.
-    fn try_next_node(&mut self, _node_count: usize) -> bool {
-        false
-    }
-
     /// Returns how many nodes to skip when the next command is sent.
     fn node_offset(&self) -> usize {
         0
@@ -385,8 +380,7 @@ impl RestoreClient {
                 reason.clone_from(&text);
                 let is_full = ErrorKind::of(&text) == ErrorKind::DiskFull; // Compaction may free space.
                 let error = ClientError::Server(text);
-                if is_full || is_retryable(&error) || item.try_next_node(self.cluster.nodes().len())
-                {
+                if is_full || is_retryable(&error) {
                     item.restart();
                     return None;
                 }

@@ -3,16 +3,13 @@
 use std::collections::BTreeMap;
 
 use evenkeel_node::api::keyspace_limits::MEMORY_BYTES_DEFAULT;
-use evenkeel_node::api::redis_port::{
-    DATABASE_COUNT, VERSION_REDIS_PORT, database_name, split_name,
-};
+use evenkeel_node::api::redis_port::{DATABASE_COUNT, database_name, split_name};
 use evenkeel_node::api::{KEYSPACE_NAMES, SHARED_NAME};
 use evenkeel_runtime::{clock, sleep};
 
 use super::{NodePlan, READY_POLL_INTERVAL};
 use crate::config::Config;
 use crate::config::memory::AUTO;
-use crate::connection::replies::Info;
 use crate::failure::{Exit, Failure};
 use crate::keyspace::Keyspace;
 use crate::output::abridged;
@@ -33,7 +30,7 @@ pub(super) async fn until_usable(plans: &[NodePlan]) -> Vec<Keyspace> {
     let deadline = clock::monotonic_us() + WAIT_US_MAX;
     let alter_deadline = clock::monotonic_us() + CATCH_UP_US_MAX;
     let mut keyspaces = Vec::new();
-    let databases = expected_databases(&plans[0]).await;
+    let databases = expected_databases(&plans[0]);
     for plan in plans {
         loop {
             keyspaces = fetch(plan).await.unwrap_or(keyspaces);
@@ -71,15 +68,10 @@ fn is_shared_as_declared(plan: &NodePlan, keyspaces: &[Keyspace]) -> bool {
     declared.differences(&found.settings()).is_none()
 }
 
-/// Returns the keyspaces that the nodes create for `listen.redis`, or says why they cannot.
-async fn expected_databases(plan: &NodePlan) -> Vec<String> {
+/// Returns the keyspaces that the nodes create for `listen.redis`.
+fn expected_databases(plan: &NodePlan) -> Vec<String> {
     let listen = &plan.config.listen;
     if listen.redis.is_none() {
-        return Vec::new();
-    }
-    let info = async { Info::of(plan.connect().await?.call(&[b"INFO", b"evenkeel"]).await?) };
-    if info.await.is_ok_and(|info| info.number("cluster_version") < VERSION_REDIS_PORT.into()) {
-        print_notice("the Redis port has only database 0 until you run `evenkeel cluster upgrade`");
         return Vec::new();
     }
     (1..DATABASE_COUNT).map(|database| database_name(&listen.resp_keyspace, database)).collect()

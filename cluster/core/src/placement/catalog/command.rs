@@ -30,7 +30,7 @@ pub struct CatalogCommand {
 /// A change to the catalog.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Change {
-    /// Raises the cluster version. The sender has checked that every member supports it.
+    /// Raises the cluster version. Above `VERSION_SERVED_MIN`, the sender has checked that every member supports it.
     RaiseVersion(u32),
     /// Adds a keyspace, whose id must be the next one.
     Create(KeyspaceEntry),

@@ -8,8 +8,8 @@ use alloc::string::String;
 use super::plan::EVICTION_DEFAULT;
 use super::{Catalog, KeyspaceEntry, WhenFull};
 
-/// The cluster version that adds `RedisState`, and from which nodes create databases.
-pub const VERSION_REDIS_PORT: u32 = 4;
+/// The cluster version that adds `RedisState`.
+pub(super) const VERSION_REDIS_PORT: u32 = 4;
 /// The number of databases, including database 0.
 pub const DATABASE_COUNT: u8 = 16;
 /// Databases get the highest free keyspace numbers, and other keyspaces the lowest.

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use evenkeel_core::placement::catalog::plan::{self, Moves};
 use evenkeel_core::placement::catalog::{
     CatalogCommand, Change, KeyspaceEntry, KeyspaceId, KeyspaceOptions, MEMORY_AUTO, Mode,
-    Partitioner, SHARED_NAME, ShardId, VERSION_SALT, VERSION_SETTINGS, built_in, printable,
+    Partitioner, SHARED_NAME, ShardId, built_in, printable,
 };
 use evenkeel_core::placement::{MapError, PlacementMap};
 use evenkeel_engine::store::EvictionPolicy;
@@ -50,12 +50,8 @@ impl Admin {
             KeyspaceChange::RenewVersions => {
                 let salt = runtime::random_u64();
                 self.change_catalog(|map| {
-                    if map.catalog().version() < VERSION_SALT {
-                        return Err(ErrorKind::FailedPrecondition.error(format_args!(
-                            "this needs cluster version {VERSION_SALT}: run `evenkeel cluster upgrade`"
-                        )));
-                    }
-                    Ok((map.catalog().version_salt() != salt).then_some(Change::SetVersionSalt(salt)))
+                    Ok((map.catalog().version_salt() != salt)
+                        .then_some(Change::SetVersionSalt(salt)))
                 })
                 .await?;
             }
@@ -101,8 +97,7 @@ impl Admin {
         }
         self.confirm_map().await?;
         let mut map = self.placement.map().clone();
-        let has_version = VERSION_SETTINGS <= map.catalog().version();
-        let Some(old) = map.unaltered_shared().filter(|_| has_version).cloned() else {
+        let Some(old) = map.unaltered_shared().cloned() else {
             return Ok(());
         };
         let must_replace = mode != old.mode || plan::alter(&map, &old, options).is_err();
@@ -196,8 +191,7 @@ impl Admin {
 
     /// Returns the budget of a new keyspace that is given none. On a node with a memory limit it has none.
     pub(super) fn default_budget(&self) -> Option<u64> {
-        let has_version = VERSION_SETTINGS <= self.placement.map().catalog().version();
-        (has_version && self.context.settings().pool_bytes().is_some()).then_some(MEMORY_AUTO)
+        self.context.settings().pool_bytes().map(|_| MEMORY_AUTO)
     }
 
     fn check_routing(&self, options: &KeyspaceOptions) -> Result<(), RequestError> {
@@ -225,7 +219,6 @@ impl Admin {
         // Validate first, so that an invalid request does not raise the version.
         plan::create(&self.placement.map(), name, mode, options).map_err(rejected)?;
         self.wait_for_profiles().await;
-        self.enable_keyspaces().await?;
         let mut planned: Option<KeyspaceEntry> = None;
         self.change_catalog(|map| {
             let existing = map.catalog().named(name);

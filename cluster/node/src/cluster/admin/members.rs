@@ -5,7 +5,6 @@
 use std::rc::Rc;
 
 use evenkeel_core::placement::PlacementMap;
-use evenkeel_core::placement::catalog::VERSION_SERVERS;
 use evenkeel_core::placement::servers::{MEMBER_COUNT_MAX, member_name};
 use evenkeel_wire::error::{ErrorKind, RequestError};
 
@@ -29,12 +28,6 @@ impl Admin {
             return Ok(());
         }
         self.confirm_map().await?;
-        if self.placement.map().catalog().version() < VERSION_SERVERS {
-            return Err(ErrorKind::FailedPrecondition.error(format_args!(
-                "`node.members` needs cluster version {VERSION_SERVERS}: upgrade all nodes, and then \
-                 run `evenkeel cluster upgrade`"
-            )));
-        }
 
         let Difference { missing, excluded, surplus } = self.compare_members();
         for name in &missing {
@@ -42,7 +35,7 @@ impl Admin {
         }
 
         // All at once, so that no replica moves from one surplus member to the next.
-        self.record_decision(|settings| {
+        self.change_rebalancing(|settings| {
             settings.excluded.retain(|name| !excluded.contains(name));
             let map = self.placement.map();
             let members = surplus.iter().filter(|name| map.node_named(name).is_some());

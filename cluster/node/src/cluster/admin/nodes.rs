@@ -7,14 +7,14 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use evenkeel_core::consensus::{Configuration, ReplicaId};
-use evenkeel_core::placement::catalog::{Primary, VERSION_PROFILES};
+use evenkeel_core::placement::catalog::Primary;
 use evenkeel_core::placement::{MapCommand, PlacementMap};
 use evenkeel_runtime as runtime;
 use evenkeel_wire::error::{ErrorKind, RequestError};
 
 use crate::api::{NodePlace, NodeState};
 use crate::cluster::admin::{Admin, COMMAND_TIMEOUT, MapChange};
-use crate::config::{NODE_COUNT_MAX, NODE_COUNT_MAX_OLD};
+use crate::config::NODE_COUNT_MAX;
 use crate::context::PLACEMENT_GROUP;
 
 /// How often to check whether a removed node is still a voter.
@@ -38,12 +38,6 @@ impl Admin {
                 return Err(ErrorKind::Rejected.error(format_args!(
                     "adding `{name}` would make {count} nodes, but the maximum is \
                      {NODE_COUNT_MAX}"
-                )));
-            }
-            if NODE_COUNT_MAX_OLD < count && map.catalog().version() < VERSION_PROFILES {
-                return Err(ErrorKind::Rejected.error(format_args!(
-                    "adding `{name}` would make {count} nodes, but the maximum is \
-                     {NODE_COUNT_MAX_OLD} until you run `evenkeel cluster upgrade`"
                 )));
             }
             Ok(Some(MapCommand::Expect { at_epoch: map.epoch(), name: name.to_owned() }))
@@ -129,11 +123,10 @@ impl Admin {
             let map = self.placement.map();
             let has_zones = map.nodes().iter().any(|node| map.profile_of(node).zone.is_some());
             let mut new = map.nodes().iter().filter(|it| map.catalog().profile(&it.name).is_none());
-            VERSION_PROFILES <= map.catalog().version()
-                && new.any(|it| {
-                    (has_zones || self.placement.has_joined(it))
-                        && self.placement.is_responsive(it.replica)
-                })
+            new.any(|it| {
+                (has_zones || self.placement.has_joined(it))
+                    && self.placement.is_responsive(it.replica)
+            })
         };
         let deadline_us = runtime::clock::monotonic_us() + PROFILE_TIMEOUT.as_micros() as u64;
         while is_any_missing() && runtime::clock::monotonic_us() < deadline_us {

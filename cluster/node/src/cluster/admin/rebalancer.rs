@@ -2,7 +2,7 @@
 //! steps.
 
 use evenkeel_core::placement::MapCommand;
-use evenkeel_core::placement::catalog::{CatalogCommand, Change, Rebalancing, VERSION_REBALANCER};
+use evenkeel_core::placement::catalog::{CatalogCommand, Change, Rebalancing};
 use evenkeel_core::placement::rebalance::Step;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::error::RequestError;
@@ -62,18 +62,7 @@ impl Admin {
             .map(drop)
     }
 
-    /// Records an operator's decision, if the cluster version allows it.
-    pub(super) async fn record_decision(
-        &self,
-        record: impl Fn(&mut Rebalancing),
-    ) -> Result<(), RequestError> {
-        if self.placement.map().catalog().version() < VERSION_REBALANCER {
-            return Ok(());
-        }
-        self.change_rebalancing(record).await
-    }
-
-    async fn change_rebalancing(
+    pub(super) async fn change_rebalancing(
         &self,
         change: impl Fn(&mut Rebalancing),
     ) -> Result<(), RequestError> {

@@ -2,20 +2,16 @@
 
 use std::rc::Rc;
 
-use evenkeel_core::placement::catalog::redis_port::{
-    DATABASE_COUNT, RedisState, VERSION_REDIS_PORT, database_name,
-};
+use evenkeel_core::placement::catalog::redis_port::{DATABASE_COUNT, RedisState, database_name};
 use evenkeel_core::placement::catalog::{
-    Change, KeyspaceOptions, MEMORY_BYTES_MIN, Mode, NUMBER_MIN, Partitioner, VERSION_SETTINGS,
-    WhenFull, plan,
+    Change, KeyspaceOptions, MEMORY_BYTES_MIN, Mode, NUMBER_MIN, Partitioner, WhenFull, plan,
 };
 use evenkeel_core::placement::{PlacementMap, VOTER_COUNT_WANTED};
-use evenkeel_wire::error::{ErrorKind, RequestError};
+use evenkeel_wire::error::RequestError;
 
 use super::Admin;
 use super::keyspaces::rejected;
 use crate::api::KeyspaceInfo;
-use crate::context::Feature;
 
 impl Admin {
     /// Creates those of databases 1 to 15 that are missing, with the settings of database 0. Several
@@ -25,7 +21,6 @@ impl Admin {
         first: &KeyspaceInfo,
     ) -> Result<(), RequestError> {
         self.confirm_map().await?;
-        self.check_version("creating databases 1 to 15")?;
         self.wait_for_profiles().await;
         let (mode, mut options) = database_settings(first, &self.placement.map());
         options.memory_bytes_max = options.memory_bytes_max.or(self.default_budget());
@@ -42,8 +37,7 @@ impl Admin {
                 let is_up = |node| self.placement.is_responsive(node);
                 let mut entry =
                     plan::create_among(map, &name, mode, &options, is_up).map_err(rejected)?;
-                entry.inherits_eviction = entry.when_full == WhenFull::Evict
-                    && self.context.supports(Feature::InheritedEviction);
+                entry.inherits_eviction = entry.when_full == WhenFull::Evict;
                 Ok(Some(Change::Create(entry)))
             })
             .await?;
@@ -59,7 +53,6 @@ impl Admin {
         change: impl Fn(&RedisState, &mut RedisState),
     ) -> Result<(), RequestError> {
         self.confirm_map_patiently().await?;
-        self.check_version("a setting for all nodes")?;
         let before = self.placement.map().catalog().redis_state().clone();
         self.change_catalog_patiently(|map| {
             let mut state = map.catalog().redis_state().clone();
@@ -69,16 +62,6 @@ impl Admin {
         .await?;
         self.wait_for_spread().await;
         Ok(())
-    }
-
-    fn check_version(&self, action: &str) -> Result<(), RequestError> {
-        if VERSION_REDIS_PORT <= self.placement.map().catalog().version() {
-            return Ok(());
-        }
-        Err(ErrorKind::FailedPrecondition.error(format_args!(
-            "{action} needs cluster version {VERSION_REDIS_PORT}: upgrade all nodes, and then run \
-             `evenkeel cluster upgrade`"
-        )))
     }
 }
 
@@ -95,17 +78,14 @@ fn database_settings(first: &KeyspaceInfo, map: &PlacementMap) -> (Mode, Keyspac
     };
     // `default` may have a `volatile-*` policy without evicting, which no other keyspace can.
     let policy = first.status.eviction;
-    let when_full = first.when_full.filter(|_| VERSION_SETTINGS <= map.catalog().version());
-    let is_allowed = when_full.unwrap_or_default().check_policy(mode, policy).is_ok();
+    let is_allowed = first.when_full.unwrap_or_default().check_policy(mode, policy).is_ok();
     options.eviction = is_allowed.then(|| policy.to_owned());
     options.default_ttl_ms = Some(first.default_ttl_ms);
     (options.acks, options.conflicts, options.consistency) =
         (first.acks, first.conflicts, first.consistency);
-    if VERSION_SETTINGS <= map.catalog().version() {
-        options.ttl_jitter_percent = Some(first.ttl_jitter_percent);
-        options.when_full = first.when_full;
-        let has_ranges = first.partitioner == Some(Partitioner::Range);
-        options.is_ordered = Some(first.is_ordered && mode.uses_consensus() && !has_ranges);
-    }
+    options.ttl_jitter_percent = Some(first.ttl_jitter_percent);
+    options.when_full = first.when_full;
+    let has_ranges = first.partitioner == Some(Partitioner::Range);
+    options.is_ordered = Some(first.is_ordered && mode.uses_consensus() && !has_ranges);
     (mode, options)
 }

@@ -20,7 +20,6 @@ impl Admin {
             return Ok(());
         }
         self.confirm_map_patiently().await?;
-        self.enable_keyspaces().await?;
         self.change_catalog_patiently(|map| match map.catalog().system() {
             Some(_) => Ok(None),
             None => {

@@ -1,10 +1,10 @@
 //! Raises the cluster version.
 //!
-//! **Invariant.** The version is raised only while every member is connected and supports it, and
-//! only on an operator's command, because it ends the possibility of a rollback.
+//! **Invariant.** Above `VERSION_SERVED_MIN`, the version is raised only while every member is connected and supports
+//! it, and only on an operator's command, because it ends the possibility of a rollback.
 
 use evenkeel_core::placement::PlacementMap;
-use evenkeel_core::placement::catalog::{Change, VERSION_KEYSPACES, VERSION_SUPPORTED};
+use evenkeel_core::placement::catalog::{Change, VERSION_SUPPORTED};
 use evenkeel_runtime as runtime;
 use evenkeel_wire::error::{ErrorKind, RequestError};
 
@@ -19,39 +19,30 @@ impl Admin {
         while !self.peers.have_reported_since(since_us) {
             runtime::sleep(POLL_INTERVAL).await;
         }
-        let plan = |map: &_| self.plan_version(map, VERSION_SUPPORTED, "the upgrade is to");
-        self.change_catalog(plan).await?;
+        self.change_catalog(|map| self.plan_upgrade(map)).await?;
         self.wait_for_spread().await;
         Ok(VERSION_SUPPORTED)
     }
 
-    /// Raises the version for the first keyspace. Every later version needs `upgrade`.
-    pub(super) async fn enable_keyspaces(&self) -> Result<(), RequestError> {
-        self.change_catalog(|map| self.plan_version(map, VERSION_KEYSPACES, "keyspaces need")).await
-    }
-
-    /// Fails unless every member is known to support the version. `reason` begins the error.
-    fn plan_version(
-        &self,
-        map: &PlacementMap,
-        version: u32,
-        reason: &str,
-    ) -> Result<Option<Change>, RequestError> {
-        if version <= map.catalog().version() {
+    /// Fails unless every member is known to support the version.
+    fn plan_upgrade(&self, map: &PlacementMap) -> Result<Option<Change>, RequestError> {
+        if map.catalog().version() == VERSION_SUPPORTED {
             return Ok(None);
         }
         for node in map.nodes().iter().filter(|node| !self.context.is_self(node.replica)) {
             let obstacle = match self.peers.supported_version(&node.name) {
                 None | Some(0) => "is not connected: start it, or remove it",
-                Some(supported) if supported < version => "runs an older release: upgrade it",
+                Some(supported) if supported < VERSION_SUPPORTED => {
+                    "runs an older release: upgrade it"
+                }
                 Some(_) => continue,
             };
             return Err(ErrorKind::FailedPrecondition.error(format_args!(
-                "{reason} cluster version {version}, which every member must support, but `{}` \
+                "the upgrade is to cluster version {VERSION_SUPPORTED}, which every member must support, but `{}` \
                  {obstacle}, and then run `evenkeel cluster upgrade`",
                 node.name
             )));
         }
-        Ok(Some(Change::RaiseVersion(version)))
+        Ok(Some(Change::RaiseVersion(VERSION_SUPPORTED)))
     }
 }

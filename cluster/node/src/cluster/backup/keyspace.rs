@@ -33,7 +33,7 @@ impl BackupClient {
         &self,
         all: &[Shards],
     ) -> Result<Vec<SnapshotBegun>, RequestError> {
-        if all.is_empty() || !self.router.has_transactions() {
+        if all.is_empty() {
             return Ok(Vec::new());
         }
 

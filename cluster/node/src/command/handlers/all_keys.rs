@@ -1,6 +1,5 @@
 //! Commands that cover a whole keyspace instead of naming their keys.
 
-use evenkeel_core::placement::catalog::VERSION_FIRST;
 use evenkeel_wire::arguments::List;
 use evenkeel_wire::command::options::{self, Scan, argument};
 use evenkeel_wire::command::{CommandError, KeyRange};
@@ -42,5 +41,5 @@ const fn row(
     read: fn(List<'_>) -> Result<AllKeys<'_>, CommandError>,
 ) -> DataCommand {
     let spec = spec(group, name, arity, flags, docs).with_keys(0, 0);
-    DataCommand::new(spec, VERSION_FIRST, Action::OnAllKeys(read)).with(MULTI_MASTER | NO_TOUCH)
+    DataCommand::new(spec, Action::OnAllKeys(read)).with(MULTI_MASTER | NO_TOUCH)
 }

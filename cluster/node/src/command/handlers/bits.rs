@@ -4,7 +4,6 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use evenkeel_core::placement::catalog::VERSION_BITS;
 use evenkeel_engine::ValueType;
 use evenkeel_wire::arguments::List;
 use evenkeel_wire::command::CommandError;
@@ -61,7 +60,7 @@ const fn row(
     docs: Docs,
     handler: Handler,
 ) -> DataCommand {
-    let row = basic_row(spec("bitmap", name, arity, flags, docs), VERSION_BITS, handler);
+    let row = basic_row(spec("bitmap", name, arity, flags, docs), handler);
     row.with(if flags & FAST == 0 { PROCESSES_STRINGS } else { 0 })
 }
 
@@ -253,7 +252,7 @@ fn combine_request<'a>(
 }
 
 /// Applies an operator of `BITOP` to the values of at least one key.
-pub(super) fn combine<'a>(
+fn combine<'a>(
     evaluation: &mut Evaluation<'_, 'a>,
     operator: Operator,
     keys: List<'a>,

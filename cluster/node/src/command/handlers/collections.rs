@@ -2,7 +2,6 @@
 
 use std::ops::Range;
 
-use evenkeel_core::placement::catalog::VERSION_COLLECTIONS;
 use evenkeel_wire::arguments::List;
 use evenkeel_wire::command::CommandError;
 use evenkeel_wire::reply::Reply;
@@ -43,7 +42,7 @@ pub(in crate::command) const fn row(
         Kind::Stream => "stream",
     };
     let spec = spec(group, name, arity, flags, docs);
-    DataCommand::new(spec, VERSION_COLLECTIONS, Action::OnKeys(handler)).on(kind)
+    DataCommand::new(spec, Action::OnKeys(handler)).on(kind)
 }
 
 impl DataCommand {

@@ -3,7 +3,6 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use evenkeel_core::placement::catalog::VERSION_BULK_WORK;
 use evenkeel_rdb::{self as rdb, DumpWriter, StreamId};
 use evenkeel_wire::arguments::List;
 use evenkeel_wire::command::CommandError;
@@ -22,8 +21,8 @@ use crate::types::collection::{Collection, Edit, Element, Kind, Result};
 
 #[rustfmt::skip] // One row per line.
 pub(super) const COMMANDS: &[DataCommand] = &[
-    DataCommand::new(spec("generic", "dump", 2, READS, ("2.6.0", "Serializes a value.")), VERSION_BULK_WORK, Action::OnKeys(dump)).returning(returns::all).with(NO_TOUCH | MULTI_MASTER | TRANSFERS),
-    DataCommand::new(spec("generic", "restore", -4, ADDS, ("2.6.0", "Creates a key from the reply of DUMP.")), VERSION_BULK_WORK, Action::OnKeys(restore)).on(Kind::List).with(TRANSFERS).notifying(RESTORED),
+    DataCommand::new(spec("generic", "dump", 2, READS, ("2.6.0", "Serializes a value.")), Action::OnKeys(dump)).returning(returns::all).with(NO_TOUCH | MULTI_MASTER | TRANSFERS),
+    DataCommand::new(spec("generic", "restore", -4, ADDS, ("2.6.0", "Creates a key from the reply of DUMP.")), Action::OnKeys(restore)).on(Kind::List).with(TRANSFERS).notifying(RESTORED),
 ];
 
 pub(super) const RESTORED: Events = &[Event::Generic("restore")];

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use evenkeel_core::placement::catalog::VERSION_VALKEY_9;
 use evenkeel_wire::arguments::List;
 use evenkeel_wire::command::CommandError;
 use evenkeel_wire::command::options::Time;
@@ -22,9 +21,9 @@ use crate::types::collection::{Collection, Edit, Result, each};
 
 #[rustfmt::skip] // One row per line.
 pub(super) const COMMANDS: &[DataCommand] = &[
-    row(Hash, "hgetdel", -5, REMOVES | FAST, ("9.1.0", "Returns the values of fields and removes the fields."), get_del).popping(|arguments| arguments.count()).since(VERSION_VALKEY_9),
-    row(Hash, "hgetex", -5, REMOVES | FAST, ("9.0.0", "Returns the values of fields and sets their expiry."), get_ex).popping(|arguments| arguments.count()).checked_by(check_get_ex).with(TOUCHES).since(VERSION_VALKEY_9),
-    row(Hash, "hsetex", -6, ADDS | FAST, ("9.0.0", "Sets fields with one TTL or condition."), set_ex).since(VERSION_VALKEY_9),
+    row(Hash, "hgetdel", -5, REMOVES | FAST, ("9.1.0", "Returns the values of fields and removes the fields."), get_del).popping(|arguments| arguments.count()),
+    row(Hash, "hgetex", -5, REMOVES | FAST, ("9.0.0", "Returns the values of fields and sets their expiry."), get_ex).popping(|arguments| arguments.count()).checked_by(check_get_ex).with(TOUCHES),
+    row(Hash, "hsetex", -6, ADDS | FAST, ("9.0.0", "Sets fields with one TTL or condition."), set_ex),
 ];
 
 const SET_OPTIONS: &[&str] = &["nx", "xx", "fnx", "fxx", "keepttl", "ex", "px", "exat", "pxat"];

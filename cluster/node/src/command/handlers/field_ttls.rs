@@ -1,6 +1,5 @@
 //! Commands on the TTLs of hash fields.
 
-use evenkeel_core::placement::catalog::VERSION_BULK_WORK;
 use evenkeel_core::probes::Probe;
 use evenkeel_wire::arguments::List;
 use evenkeel_wire::command::options::Time::{self, AtMs, AtSeconds, InMs, InSeconds};
@@ -45,7 +44,7 @@ const fn row(
     summary: &'static str,
     handler: Handler,
 ) -> DataCommand {
-    collections::row(Hash, name, arity, flags, ("7.4.0", summary), handler).since(VERSION_BULK_WORK)
+    collections::row(Hash, name, arity, flags, ("7.4.0", summary), handler)
 }
 
 /// Reads `FIELDS count field…`.

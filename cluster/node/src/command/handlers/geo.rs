@@ -1,6 +1,5 @@
 //! The geospatial commands, on sorted sets whose scores are geohashes.
 
-use evenkeel_core::placement::catalog::VERSION_BULK_WORK;
 use evenkeel_wire::arguments::List;
 use evenkeel_wire::command::CommandError;
 use evenkeel_wire::reply::Reply;
@@ -81,12 +80,7 @@ const fn row(
     docs: Docs,
     handler: Handler,
 ) -> DataCommand {
-    DataCommand::new(
-        spec("geo", name, arity, flags, docs),
-        VERSION_BULK_WORK,
-        Action::OnKeys(handler),
-    )
-    .on(SortedSet)
+    DataCommand::new(spec("geo", name, arity, flags, docs), Action::OnKeys(handler)).on(SortedSet)
 }
 
 fn add<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalResult<'a> {

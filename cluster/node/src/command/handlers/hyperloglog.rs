@@ -6,7 +6,6 @@
 //! sparse:  runs of registers: 00LLLLLL or 01LLLLLL LLLLLLLL for L + 1 zeros, 1VVVVVLL for L + 1 times V + 1
 //! ```
 
-use evenkeel_core::placement::catalog::VERSION_BULK_WORK;
 use evenkeel_wire::arguments::List;
 use evenkeel_wire::reply::Reply;
 use evenkeel_wire::table::permissions::{READ, UPDATE};
@@ -53,7 +52,6 @@ const fn row(
 ) -> DataCommand {
     DataCommand::new(
         spec("hyperloglog", name, -2, flags, ("2.8.9", summary)),
-        VERSION_BULK_WORK,
         Action::OnKeys(handler),
     )
     .extending_to(|_| HEADER_SIZE + DENSE_SIZE)

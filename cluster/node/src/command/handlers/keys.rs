@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use evenkeel_core::placement::catalog::VERSION_FIRST;
 use evenkeel_core::planted::PlantedBug;
 use evenkeel_engine::store::Store;
 use evenkeel_wire::arguments::List;
@@ -43,7 +42,7 @@ pub(super) const COMMANDS: &[DataCommand] = &[
     row("expire", -3, REMOVES | FAST, ("1.0.0", "Sets a key's TTL in seconds."), |evaluation, arguments| expire(evaluation, arguments, Time::InSeconds)).checked_by(|arguments| check_expire(arguments, Time::InSeconds)).with(CHANGES_TTL | MULTI_MASTER | TIMED_IN_BATCHES),
     row("expireat", -3, REMOVES | FAST, ("1.2.0", "Sets a key's expiry as a Unix time in seconds."), |evaluation, arguments| expire(evaluation, arguments, Time::AtSeconds)).checked_by(|arguments| check_expire(arguments, Time::AtSeconds)).with(CHANGES_TTL | MULTI_MASTER | TIMED_IN_BATCHES),
     row("expiretime", 2, READS | FAST, ("7.0.0", "Returns a key's expiry as a Unix time in seconds."), |evaluation, arguments| expiry(evaluation, arguments, Time::AtSeconds)).with(NO_TOUCH),
-    basic_row(spec("server", "memory|usage", -3, READS, ("4.0.0", "Returns the memory used by a key, in bytes.")), VERSION_FIRST, memory_usage).keys(2, 2).checked_by(|arguments| options::memory_usage(arguments).map(|_| 0)).with(NO_TOUCH),
+    basic_row(spec("server", "memory|usage", -3, READS, ("4.0.0", "Returns the memory used by a key, in bytes.")), memory_usage).keys(2, 2).checked_by(|arguments| options::memory_usage(arguments).map(|_| 0)).with(NO_TOUCH),
     row("object|encoding", 3, READS, ("2.2.3", "Returns the encoding of a value."), encoding).keys(2, 2).with(NO_TOUCH),
     row("object|freq", 3, READS, ("4.0.0", "Returns how often a key is used, under an LFU policy."), frequency).keys(2, 2).with(NO_TOUCH),
     row("object|idletime", 3, READS, ("2.2.3", "Returns an error, because idle time is not tracked."), |evaluation, arguments| if_present(evaluation, arguments, Reply::error(NO_IDLE_TIME))).keys(2, 2).with(NO_TOUCH),
@@ -68,7 +67,7 @@ const fn row(
     docs: Docs,
     handler: Handler,
 ) -> DataCommand {
-    basic_row(spec("generic", name, arity, flags, docs), VERSION_FIRST, handler).extending_to(|_| 0)
+    basic_row(spec("generic", name, arity, flags, docs), handler).extending_to(|_| 0)
 }
 
 fn check_expire(arguments: List<'_>, time: Time) -> Result<Properties, CommandError> {

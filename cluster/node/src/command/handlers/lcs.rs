@@ -1,6 +1,5 @@
 //! `LCS`: the longest common subsequence of two strings.
 
-use evenkeel_core::placement::catalog::VERSION_BULK_WORK;
 use evenkeel_wire::arguments::List;
 use evenkeel_wire::reply::Reply;
 
@@ -15,7 +14,6 @@ use crate::types::collection::each;
 
 pub(super) const COMMANDS: &[DataCommand] = &[DataCommand::new(
     spec("string", "lcs", -3, READS, ("7.0.0", "Finds the longest common subsequence.")),
-    VERSION_BULK_WORK,
     Action::OnKeys(lcs),
 )
 .keys(1, 2)

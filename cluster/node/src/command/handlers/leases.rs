@@ -1,6 +1,5 @@
 //! The rows and the syntax of the commands on leases. `cache::leases` and `leader::leases` execute them.
 
-use evenkeel_core::placement::catalog::VERSION_BULK_WORK;
 use evenkeel_wire::arguments::List;
 use evenkeel_wire::command::{CommandError, options};
 use evenkeel_wire::error::{ErrorKind, RequestError};
@@ -40,8 +39,7 @@ pub(crate) struct LeaseOptions {
 
 const fn row(name: &'static str, arity: i8, flags: u16, summary: &'static str) -> DataCommand {
     let spec = spec("string", name, arity, flags | FLAG_NO_MULTI, ("7.4.0", summary));
-    DataCommand::new(spec, VERSION_BULK_WORK, Action::OnKeys(|_, _| Ok(refusal().into())))
-        .with(LEASE)
+    DataCommand::new(spec, Action::OnKeys(|_, _| Ok(refusal().into()))).with(LEASE)
 }
 
 pub(crate) fn refusal() -> RequestError {

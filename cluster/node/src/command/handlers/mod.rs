@@ -69,7 +69,7 @@ const fn spec(group: &'static str, name: &'static str, arity: i8, flags: u16, do
 type Docs = (&'static str, &'static str);
 
 /// The row of a command on strings or keys. Every read among them works without consensus.
-const fn basic_row(spec: Spec, version_min: u32, handler: Handler) -> DataCommand {
-    let row = DataCommand::new(spec, version_min, Action::OnKeys(handler));
+const fn basic_row(spec: Spec, handler: Handler) -> DataCommand {
+    let row = DataCommand::new(spec, Action::OnKeys(handler));
     row.with(if spec.has(FLAG_READONLY) { MULTI_MASTER } else { 0 })
 }

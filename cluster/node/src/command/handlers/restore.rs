@@ -10,7 +10,6 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use bytes::Bytes;
-use evenkeel_core::placement::catalog::VERSION_COLLECTIONS;
 use evenkeel_engine::ValueType;
 use evenkeel_wire::arguments::List;
 use evenkeel_wire::backup::Entry;
@@ -38,9 +37,7 @@ const SPEC: Spec =
         .with_keys(1, 1);
 
 pub(super) const COMMANDS: &[DataCommand] =
-    &[DataCommand::new(SPEC, VERSION_COLLECTIONS, Action::OnKeys(restore_part))
-        .on(Kind::List)
-        .notifying(&[])];
+    &[DataCommand::new(SPEC, Action::OnKeys(restore_part)).on(Kind::List).notifying(&[])];
 
 /// The expiry time, in the year 2255, of a collection that lacks parts. `NX` replaces such a one.
 pub(super) const INCOMPLETE_EXPIRY_MS: u64 = 9_000_000_000_002;

@@ -2,7 +2,6 @@
 
 use std::borrow::Cow;
 
-use evenkeel_core::placement::catalog::{VERSION_BULK_WORK, VERSION_COLLECTIONS};
 use evenkeel_wire::arguments::List;
 use evenkeel_wire::command::CommandError;
 use evenkeel_wire::reply::Reply;
@@ -19,8 +18,8 @@ use crate::types::collection::Kind;
 
 #[rustfmt::skip] // One row per line.
 pub(super) const COMMANDS: &[DataCommand] = &[
-    DataCommand::new(spec("generic", "sort", -2, ADDS, ("1.0.0", "Sorts the elements of a list, set or sorted set.")), VERSION_COLLECTIONS, Action::OnKeys(|evaluation, arguments| sort(evaluation, arguments, true))).checked_by(|arguments| Ok(properties(arguments, true))).needing(&[READ, WRITE]).on(Kind::List).returning(returns::all).with_key_option("STORE", |arguments| Options::parse(arguments, true).ok()?.target),
-    DataCommand::new(spec("generic", "sort_ro", -2, READS, ("7.0.0", "SORT without STORE.")), VERSION_BULK_WORK, Action::OnKeys(|evaluation, arguments| sort(evaluation, arguments, false))).checked_by(|arguments| Ok(properties(arguments, false))).on(Kind::List).returning(returns::all).with_key_option("STORE", |_| None),
+    DataCommand::new(spec("generic", "sort", -2, ADDS, ("1.0.0", "Sorts the elements of a list, set or sorted set.")), Action::OnKeys(|evaluation, arguments| sort(evaluation, arguments, true))).checked_by(|arguments| Ok(properties(arguments, true))).needing(&[READ, WRITE]).on(Kind::List).returning(returns::all).with_key_option("STORE", |arguments| Options::parse(arguments, true).ok()?.target),
+    DataCommand::new(spec("generic", "sort_ro", -2, READS, ("7.0.0", "SORT without STORE.")), Action::OnKeys(|evaluation, arguments| sort(evaluation, arguments, false))).checked_by(|arguments| Ok(properties(arguments, false))).on(Kind::List).returning(returns::all).with_key_option("STORE", |_| None),
 ];
 
 /// What sorting one element counts against the limit of a command, in bytes.

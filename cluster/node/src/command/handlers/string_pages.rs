@@ -1,7 +1,6 @@
 //! The internal commands with which a node reads and sets a string that exceeds one request.
 
 use bytes::Bytes;
-use evenkeel_core::placement::catalog::VERSION_STRING_PAGES;
 use evenkeel_wire::arguments::List;
 use evenkeel_wire::command::{CommandError, options};
 use evenkeel_wire::reply::Reply;
@@ -66,7 +65,7 @@ pub(super) fn stamp_of(
 
 const fn row(name: &'static str, arity: i8, flags: u16, handler: Handler) -> DataCommand {
     let spec = spec("string", name, arity, flags, ("", ""));
-    DataCommand::new(spec, VERSION_STRING_PAGES, Action::OnKeys(handler))
+    DataCommand::new(spec, Action::OnKeys(handler))
 }
 
 fn string_page<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalResult<'a> {

@@ -3,7 +3,6 @@
 use std::borrow::Cow;
 use std::ops::Range;
 
-use evenkeel_core::placement::catalog::{VERSION_FIRST, VERSION_VALKEY_9};
 use evenkeel_core::planted::PlantedBug;
 use evenkeel_engine::ValueType;
 use evenkeel_wire::arguments::List;
@@ -38,7 +37,7 @@ pub(super) const COMMANDS: &[DataCommand] = &[
     row("append", 3, ADDS | FAST, ("2.0.0", "Appends bytes to a key's value."), append).with(TIMED_IN_BATCHES).notifying(&[Event::String("append")]),
     row("decr", 2, ADDS | FAST, ("1.0.0", "Subtracts 1 from an integer value."), |evaluation, arguments| incr_by(evaluation, arguments, -1)).needing(&[UPDATE]).with(WRITES_ARGUMENTS | TIMED_IN_BATCHES).notifying(&[Event::String("incrby")]),
     row("decrby", 3, ADDS | FAST, ("1.0.0", "Subtracts the given amount from an integer value."), |evaluation, arguments| incr_by(evaluation, arguments, options::decrement(arguments)?)).checked_by(|arguments| options::decrement(arguments).map(|_| 0)).needing(&[UPDATE]).with(WRITES_ARGUMENTS | TIMED_IN_BATCHES).notifying(&[Event::String("incrby")]),
-    row("delifeq", 3, REMOVES | FAST, ("9.0.0", "Deletes a key if it has the given value."), del_if_equal).needing(&[TAKE]).since(VERSION_VALKEY_9),
+    row("delifeq", 3, REMOVES | FAST, ("9.0.0", "Deletes a key if it has the given value."), del_if_equal).needing(&[TAKE]),
     row("get", 2, READS | FAST, ("1.0.0", "Returns a key's value."), get).with(RETURNS_STRINGS | PLAIN_GET | TIMED_IN_BATCHES),
     row("getdel", 2, REMOVES | FAST, ("6.2.0", "Returns a key's value and deletes the key."), get_del).needing(&[TAKE]).with(RETURNS_STRINGS | TIMED_IN_BATCHES),
     row("getex", -2, REMOVES | FAST, ("6.2.0", "Returns a key's value and sets its expiry."), get_ex).checked_by(check_get_ex).needing(&[UPDATE]).with(RETURNS_STRINGS | TOUCHES | CHANGES_TTL | MULTI_MASTER | TIMED_IN_BATCHES),
@@ -49,7 +48,7 @@ pub(super) const COMMANDS: &[DataCommand] = &[
     row("incrbyfloat", 3, ADDS | FAST, ("2.6.0", "Adds a floating-point amount to a numeric value."), incr_by_float).checked_by(|arguments| options::float_increment(arguments).map(|_| 0)).needing(&[UPDATE]).with(TIMED_IN_BATCHES).notifying(&[Event::String("incrbyfloat")]),
     row("mget", -2, READS | FAST, ("1.0.0", "Returns the values of several keys."), m_get).keys_every(1).split_and(Merge::Gather).with(RETURNS_STRINGS),
     row("mset", -3, ADDS, ("1.0.1", "Sets several keys. Atomic for keys in the same shard."), m_set).keys_every(2).split_and(Merge::AllOk).with(OVERWRITES | MULTI_MASTER),
-    row("msetex", -4, ADDS, ("9.1.0", "Sets several keys atomically, with one TTL or condition."), m_set_ex).counting_pairs(1).checked_by(check_m_set_ex).with(MULTI_MASTER).since(VERSION_VALKEY_9),
+    row("msetex", -4, ADDS, ("9.1.0", "Sets several keys atomically, with one TTL or condition."), m_set_ex).counting_pairs(1).checked_by(check_m_set_ex).with(MULTI_MASTER),
     row("msetnx", -3, ADDS, ("1.0.1", "Sets several keys if none of them exists."), m_set_nx).keys_every(2),
     row("psetex", 4, ADDS, ("2.6.0", "Sets a key with a TTL in milliseconds."), |evaluation, arguments| set(evaluation, arguments, 2, options::set_ex(arguments, Time::InMs)?)).checked_by(|arguments| options::set_ex(arguments, Time::InMs).map(|_| 0)).with(WRITES_ARGUMENTS | OVERWRITES | MULTI_MASTER | TIMED_IN_BATCHES),
     row("set", -3, ADDS, ("1.0.0", "Sets a key."), set_with_options).checked_by(check_set).with(WRITES_ARGUMENTS | MULTI_MASTER | TIMED_IN_BATCHES),
@@ -74,8 +73,7 @@ const fn row(
     docs: Docs,
     handler: Handler,
 ) -> DataCommand {
-    basic_row(spec("string", name, arity, flags, docs), VERSION_FIRST, handler)
-        .extending_to(value_extent)
+    basic_row(spec("string", name, arity, flags, docs), handler).extending_to(value_extent)
 }
 
 fn value_extent(arguments: List<'_>) -> usize {

@@ -3,7 +3,6 @@
 //! A *transfer key* holds such a value meanwhile. It is in the hash slot of the value's own key, and expires soon.
 
 use bytes::Bytes;
-use evenkeel_core::placement::catalog::VERSION_LARGE_VALUES;
 use evenkeel_core::placement::slots;
 use evenkeel_engine::store::TRANSFER_PREFIX;
 use evenkeel_rdb::{self as rdb, DumpWriter};
@@ -75,11 +74,7 @@ pub(crate) fn is_transfer_key(key: &[u8]) -> bool {
 }
 
 const fn row(name: &'static str, arity: i8, flags: u16, handler: Handler) -> DataCommand {
-    DataCommand::new(
-        spec("generic", name, arity, flags, ("", "")),
-        VERSION_LARGE_VALUES,
-        Action::OnKeys(handler),
-    )
+    DataCommand::new(spec("generic", name, arity, flags, ("", "")), Action::OnKeys(handler))
 }
 
 fn dump_page<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalResult<'a> {

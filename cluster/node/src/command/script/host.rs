@@ -178,15 +178,13 @@ impl ScriptHost<'_, '_> {
     }
 
     fn execute(&mut self, command: &Invocation<'_>, words: &[Bytes]) -> Result<Reply, Reply> {
-        let Script { source, collections_refusal, .. } = self.script;
+        let Script { source, .. } = self.script;
         Ok(Reply::Error(if command.database().is_some() {
             return Err(Reply::error(format!("{NOT_ALLOWED} with the option DB")));
         } else if let Some(request) = command.over_all_keys() {
             return self.list(&request);
         } else if command.is_write() && source.is_read_only {
             READ_ONLY.into()
-        } else if let (Some(error), Some(_)) = (collections_refusal, command.row.kind) {
-            error.clone()
         } else if command.has_key_patterns() {
             return self.sort(command);
         } else {

@@ -24,8 +24,6 @@ use crate::types::string::missing_chunks;
 /// Maximum memory of the accessed keys, new values and messages of a transaction's scripts, or of a
 /// whole transaction across shards, in bytes.
 const SIZE_MAX: usize = 32 * 1024 * 1024;
-/// The same below cluster version 4, where they must fit into a peer frame.
-const SHORT_SIZE_MAX: usize = 9 * 1024 * 1024;
 /// A declared key is read from disk before a script asks for it, unless its value is larger.
 const DECLARED_SIZE_MAX: u32 = 16 * 1024;
 
@@ -90,7 +88,6 @@ pub(crate) struct Buffer<'a> {
     /// What is held counts against `SIZE_MAX`.
     pub(super) is_limited: bool,
     limited_size: usize,
-    size_max: usize,
     pub(super) prediction: Prediction,
     /// A script got a reply that may be wrong.
     pub(super) has_predicted: bool,
@@ -146,11 +143,6 @@ impl<'a> Buffer<'a> {
             usage: Usage::default(),
             is_limited: false,
             limited_size: 0,
-            size_max: if environment.view.chunking().allows_long_work() {
-                SIZE_MAX
-            } else {
-                SHORT_SIZE_MAX
-            },
             prediction: Prediction::new(environment.view.fetch_totals().0),
             has_predicted: false,
             origin: 0,
@@ -294,12 +286,11 @@ impl<'a> Buffer<'a> {
     /// Counts memory that is held until the transaction ends.
     pub(crate) fn reserve(&mut self, size: usize) -> Result<(), Reply> {
         self.limited_size += if self.is_limited { size } else { 0 };
-        let size_max = self.size_max;
-        if self.limited_size <= size_max {
+        if self.limited_size <= SIZE_MAX {
             return Ok(());
         }
         Err(ErrorKind::FailedPrecondition.reply(format_args!(
-            "the transaction or script exceeded its limit of {size_max} bytes of keys, written values \
+            "the transaction or script exceeded its limit of {SIZE_MAX} bytes of keys, written values \
              and messages"
         )))
     }

@@ -21,8 +21,6 @@ const ELEMENTS_SIZE_MAX: usize = 96 * MIB;
 const SEARCHED_SIZE: usize = 32 * 1024;
 /// Copying or counting this many bytes takes about as long as a script may run.
 const COPIED_SIZE_MAX: usize = 4096 * MIB;
-/// The same for strings and for written values, where no watchdog tells the peers that the node is busy.
-const UNWATCHED_SIZES_MAX: [usize; 2] = [256 * MIB, HELD_SIZE_MAX];
 /// In memory, the new values may have this size even if the keyspace's budget is smaller.
 const HELD_SIZE_MIN: usize = 64 * MIB;
 /// The replies to all statements, with their framing.
@@ -39,8 +37,6 @@ const JOB_RECORD_SIZE: isize = 2048;
 pub(super) struct Usage {
     /// The transaction has a script, so its time is limited.
     pub(super) is_timed: bool,
-    /// See `Chunking::allows_long_work`.
-    pub(super) allows_long_work: bool,
     pub(super) write_count: usize,
     /// The strings that commands such as `BITCOUNT` have processed whole.
     pub(super) strings: usize,
@@ -94,7 +90,7 @@ impl Usage {
         command: &Invocation<'_>,
         size: usize,
     ) -> Result<(), Reply> {
-        let is_fast = self.allows_long_work && command.row.spec().has(FLAG_FAST);
+        let is_fast = command.row.spec().has(FLAG_FAST);
         self.add_elements(size.saturating_sub(if is_fast { SEARCHED_SIZE } else { 0 }))
     }
 
@@ -114,9 +110,7 @@ impl Usage {
 
     /// Checks the work of a transaction that has no script, and so no time limit.
     pub(super) fn check_work(&self, destination: Destination) -> Result<(), Reply> {
-        let [strings_max, produced_max] =
-            if self.allows_long_work { [COPIED_SIZE_MAX; 2] } else { UNWATCHED_SIZES_MAX };
-        check(self.strings, strings_max, |size, max| {
+        check(self.strings, COPIED_SIZE_MAX, |size, max| {
             format!("would process {size} bytes of values, but the limit is {max}")
         })?;
         match destination {
@@ -124,7 +118,7 @@ impl Usage {
             Destination::Log if RECORD_PAYLOAD_SIZE_MAX < self.held => {
                 Err(write_too_large(self.held))
             }
-            _ => check(self.produced, produced_max, |size, max| {
+            _ => check(self.produced, COPIED_SIZE_MAX, |size, max| {
                 format!(
                     "produces at least {size} bytes including overwritten values, but the limit \
                      is {max}"

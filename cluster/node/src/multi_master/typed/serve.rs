@@ -17,7 +17,6 @@ use crate::api::keyspace_limits::{
     MULTI_MASTER_COLLECTION_SIZE_MAX, MULTI_MASTER_RESTORED_SIZE_MAX,
 };
 use crate::command::OwnedInvocation;
-use crate::context::Feature;
 use crate::diagnostics::buggify::batch_limit;
 use crate::encoding;
 use crate::evaluation::REPLY_SIZE_MAX;
@@ -140,7 +139,7 @@ impl MultiMaster {
             now_ms: self.now_ms(),
             ttls: self.ttls(replica.id),
             size_max: collection_size_max(layout),
-            settled_ms: self.settled_ms(shard),
+            settled_ms: Self::settled_ms(shard),
             last_projection: &self.last_projection,
         };
 
@@ -194,11 +193,8 @@ impl MultiMaster {
         Ok(result)
     }
 
-    /// A node of an earlier release would show hidden content if its clock is behind.
-    fn settled_ms(&self, shard: &Shard) -> u64 {
-        let keeps_expired = self.context.supports(Feature::MergingExpiry)
-            && !PlantedBug::WriteRemovesExpired.is_planted();
-        if keeps_expired { shard.settled_ms.get() } else { u64::MAX }
+    fn settled_ms(shard: &Shard) -> u64 {
+        if PlantedBug::WriteRemovesExpired.is_planted() { u64::MAX } else { shard.settled_ms.get() }
     }
 
     /// An error of the command itself is its reply.

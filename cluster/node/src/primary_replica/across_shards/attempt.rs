@@ -24,7 +24,7 @@ use super::resolution::Written;
 use super::step::{Action, Decider, PIECE_SIZE, ParticipantStep, Query, Read, Values, Writes};
 use crate::command::OwnedInvocation;
 use crate::command::transaction::Effects;
-use crate::context::{Deadline, Feature};
+use crate::context::Deadline;
 use crate::evaluation::hidden_keys::{
     CombineRequest, CombinedSource, decode_table_chunk, is_hidden, is_request, table_chunk,
 };
@@ -68,14 +68,6 @@ pub(super) struct Progress<'c> {
     pub(super) lacks_primary: Cell<bool>,
 }
 
-/// How a prepared attempt commits.
-pub(super) enum Prepared {
-    NoWrites,
-    WithDecider(Written),
-    /// Below cluster version 5.
-    WithoutDecider,
-}
-
 pub(super) struct LockingAttempt<'a, 'c> {
     coordinator: &'a CacheCoordinator,
     keyspace: &'a Keyspace,
@@ -114,11 +106,7 @@ impl<'a, 'c> LockingAttempt<'a, 'c> {
         running: &'a Rc<Running>,
         progress: &'a mut Progress<'c>,
     ) -> Self {
-        let read_set = ReadSet::in_memory(
-            &coordinator.host.context,
-            keyspace.cache().ttls(),
-            keyspace.shard_count(),
-        );
+        let read_set = ReadSet::in_memory(keyspace.cache().ttls(), keyspace.shard_count());
         LockingAttempt {
             coordinator,
             keyspace,
@@ -148,8 +136,8 @@ impl<'a, 'c> LockingAttempt<'a, 'c> {
         Ok(())
     }
 
-    /// The participants that have no writes are finished afterwards.
-    pub(super) async fn prepare(&self, mut effects: Effects) -> Result<Prepared, Failure> {
+    /// The participants that have no writes are finished afterwards. Returns `None` if there are no writes at all.
+    pub(super) async fn prepare(&self, mut effects: Effects) -> Result<Option<Written>, Failure> {
         let mut pieces = Pieces::of(
             &mut effects,
             &self.read_set,
@@ -158,11 +146,9 @@ impl<'a, 'c> LockingAttempt<'a, 'c> {
         );
         self.charge(pieces.size())?;
         // The decider's writes are the only ones that are not replicated twice.
-        let has_decisions = self.coordinator.host.context.supports(Feature::CacheDecisions);
-        let deciding = pieces.most_written().filter(|_| has_decisions);
+        let deciding = pieces.most_written();
         let decider =
             deciding.map(|it| Decider { shard: it.into(), epoch: self.routes[&it].epoch });
-        let needs_marks = decider.is_none() && 1 < pieces.written().len();
         let Effects { may_add, time_us, .. } = effects;
         let mut steps = Vec::from_iter(
             self.running.routes().into_iter().map(|route| (route, pieces.take(route.primary.node))),
@@ -175,11 +161,7 @@ impl<'a, 'c> LockingAttempt<'a, 'c> {
             for writes in own.drain(..) {
                 self.call(*route, Action::Stage(writes)).await?;
             }
-            Ok::<_, Failure>((
-                *route,
-                Writes { needs_marks, may_add, time_us, decider, ..last },
-                staged_count,
-            ))
+            Ok::<_, Failure>((*route, Writes { may_add, time_us, decider, ..last }, staged_count))
         });
         let staged = try_join_all(stage).await?;
 
@@ -196,14 +178,10 @@ impl<'a, 'c> LockingAttempt<'a, 'c> {
         self.running.retain(has_writes);
 
         let shards = pieces.written().map(|(shard, _)| shard);
-        Ok(match deciding {
-            Some(decider) => Prepared::WithDecider(Written {
-                decider: self.keyspace.shard(decider),
-                others: shards.filter(|shard| *shard != decider).collect(),
-            }),
-            None if shards.len() == 0 => Prepared::NoWrites,
-            None => Prepared::WithoutDecider,
-        })
+        Ok(deciding.map(|decider| Written {
+            decider: self.keyspace.shard(decider),
+            others: shards.filter(|shard| *shard != decider).collect(),
+        }))
     }
 
     /// Panics unless the key is locked.
@@ -273,7 +251,6 @@ impl<'a, 'c> LockingAttempt<'a, 'c> {
             let locked = piece_of(keys, LOCKED_COUNT_MAX);
             let read = Read {
                 coordinator: is_first.then_some(self.coordinator.host.me.node.0),
-                run_id: self.coordinator.host.me.run_id,
                 keys: locked.clone(),
                 waits: all.waits && is_first,
                 has_priority: all.has_priority || !is_first,

@@ -1,6 +1,6 @@
 //! Prepares a participant's writes, and applies their outcome.
 //!
-//! **Invariant.** A shard's intent or marks end in the same write as the outcome. It is not handed over in between.
+//! **Invariant.** A shard's intent ends in the same write as the outcome. It is not handed over in between.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,6 @@ use evenkeel_core::placement::catalog::ShardId;
 use evenkeel_core::primary_replica::{Input, Serving};
 use evenkeel_engine::ValueType;
 use evenkeel_engine::store::ChunkTable;
-use evenkeel_wire::peer::primary_replica::Entry;
 use evenkeel_wire::reply::Reply;
 
 use super::intents::Intent;
@@ -70,15 +69,11 @@ impl Participant {
             return Ok(refusal);
         }
         self.host.context.script_clock().observe(writes.time_us);
-        let mut is_replicated = writes.needs_marks;
+        let mut is_replicated = false;
         for (number, mut part) in std::mem::take(&mut own.parts) {
             let shard = keyspace.shard(number);
             let absent = std::mem::take(&mut part.absent);
             cache.end_leases(part.keys().chain(absent.iter().map(|key| &key[..])));
-            for key in part.keys().filter(|_| writes.needs_marks) {
-                let mark = Entry::Mark { key, transaction: own.id };
-                self.host.write_entries.borrow_mut().add(shard, &mark);
-            }
             if !part.writes.is_empty() {
                 self.host.step_at(now, Input::TransactionPrepared(shard));
                 match writes.decider.filter(|it| it.shard != u32::from(number)) {
@@ -97,9 +92,8 @@ impl Participant {
         }
         assert!(
             self.host.write_entries.borrow().is_empty(),
-            "the intents and marks are sent before the reply to a prepare"
+            "the intents are sent before the reply to a prepare"
         );
-        (own.has_marks, own.decides) = (writes.needs_marks, writes.decider.is_some());
         own.state = if own.parts.is_empty() { State::Aborted } else { State::Prepared };
         for shard in own.shards.iter().filter(|_| keyspace.is_sync() || is_replicated) {
             self.await_commit(keyspace.shard(*shard), recipient, now);
@@ -125,15 +119,9 @@ impl Participant {
         keyspace.intents().insert(own.id, shard.shard, intent);
     }
 
-    /// Applies the outcome in each shard that can take a write now.
-    pub(super) fn finish_parts(&self, keyspace: &Keyspace, own: &mut Participation) {
+    /// Ends the prepared part of an aborted transaction, if its shard can take a write now.
+    pub(super) fn abort_parts(&self, keyspace: &Keyspace, own: &mut Participation) {
         let now = now();
-        let verdict = match own.state {
-            State::Committed => Verdict::Committed,
-            State::Aborted => Verdict::Aborted,
-            State::InDoubt => Verdict::Lost,
-            State::Locked | State::Prepared => unreachable!("the transaction has an outcome"),
-        };
         own.parts.retain(|shard, part| {
             let shard = keyspace.shard(*shard);
             if self.ready_for_outcome(shard, now).is_none() {
@@ -143,14 +131,7 @@ impl Participant {
                 own.shards.contains(&shard.shard),
                 "a transaction writes only where it has locks"
             );
-            if own.has_marks {
-                let unmark = Entry::Unmark { shard: shard.shard, transaction: own.id };
-                self.host.write_entries.borrow_mut().add(shard, &unmark);
-            }
-            self.finish_part(keyspace, shard, part, verdict, now);
-            if let Some(recipient) = own.recipient.as_ref().filter(|_| keyspace.is_sync()) {
-                self.await_commit(shard, recipient, now);
-            }
+            self.finish_part(keyspace, shard, part, Verdict::Aborted, now);
             false
         });
     }
@@ -190,7 +171,7 @@ impl Participant {
         self.host.end_write(shard, now);
         assert!(
             self.host.write_entries.borrow().is_empty(),
-            "an intent or the marks end in the same write as the outcome"
+            "an intent ends in the same write as the outcome"
         );
         self.host.step_at(now, Input::TransactionEnded(shard));
     }

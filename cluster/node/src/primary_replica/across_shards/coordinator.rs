@@ -17,8 +17,8 @@ use evenkeel_wire::error::{ErrorKind, RequestError};
 use evenkeel_wire::reply::Reply;
 use futures_util::future::{Either, OptionFuture, join_all};
 
-use super::attempt::{DRAIN_TIME_MAX, LockingAttempt, Prepared, Progress};
-use super::participant::MARKED_TICKS_MAX;
+use super::attempt::{DRAIN_TIME_MAX, LockingAttempt, Progress};
+use super::resolution::Written;
 use super::step::{Action, ParticipantStep};
 use crate::api::TransactionStatus;
 use crate::command::transaction::{Destination, Effects};
@@ -30,7 +30,6 @@ use crate::primary_replica::forward::{Forwarded, PrimaryRoute, RemotePrimaries, 
 use crate::primary_replica::host::Host;
 use crate::primary_replica::keyspace::Keyspace;
 use crate::primary_replica::primary::Executor;
-use crate::primary_replica::replies::unanswered;
 use crate::primary_replica::work::Work;
 use crate::protocol_events::stall_at;
 use crate::request::coordination::{
@@ -39,6 +38,8 @@ use crate::request::coordination::{
 use crate::request::pipeline::{Caller, PipelineOrder};
 use crate::task::step::conflict;
 
+/// An outcome is repeated for this many ticks.
+const OUTCOME_TICKS_MAX: u32 = 300;
 const RENEWAL_TICKS: u32 = 4;
 /// A shutdown waits this long for the running attempts.
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -61,7 +62,7 @@ pub(crate) struct CacheCoordinator {
 pub(super) struct Running {
     id: TransactionId,
     routes: RefCell<BTreeMap<ReplicaId, PrimaryRoute>>,
-    is_committed: Cell<Option<bool>>,
+    is_aborted: Cell<bool>,
     tick_count: Cell<u32>,
 }
 
@@ -72,7 +73,7 @@ impl Running {
 
     /// Returns whether the participant is new.
     pub(super) fn add(&self, route: PrimaryRoute) -> bool {
-        assert!(self.is_committed.get().is_none(), "no participant joins after the outcome");
+        assert!(!self.is_aborted.get(), "no participant joins after the outcome");
         self.routes.borrow_mut().insert(route.primary.node, route).is_none()
     }
 
@@ -87,7 +88,11 @@ impl Running {
     fn latest_step(&self) -> Rc<ParticipantStep> {
         Rc::new(ParticipantStep {
             id: self.id,
-            action: Some(self.is_committed.get().map_or(Action::Renew(()), Action::Finish)),
+            action: Some(if self.is_aborted.get() {
+                Action::Finish(false)
+            } else {
+                Action::Renew(())
+            }),
         })
     }
 }
@@ -125,10 +130,9 @@ impl Coordinator for CacheCoordinator {
             let result =
                 Box::pin(self.try_transaction(&keyspace, request, &mut attempt, waits)).await;
             let failure = match result {
-                Ok((reply, prepared)) => {
-                    if Box::pin(self.try_commit(&running, &prepared, &caller.order)).await? {
-                        let count =
-                            if matches!(prepared, Prepared::NoWrites) { 0 } else { commit_count };
+                Ok((reply, written)) => {
+                    if Box::pin(self.try_commit(&running, written.as_ref(), &caller.order)).await? {
+                        let count = if written.is_none() { 0 } else { commit_count };
                         self.counters.commits.update(|total| total + count);
                         return Ok((reply, attempt.into_read_set()));
                     }
@@ -141,7 +145,7 @@ impl Coordinator for CacheCoordinator {
                 }
             };
 
-            drop(runtime::spawn(Rc::clone(self).finish(running, false)));
+            drop(runtime::spawn(Rc::clone(self).abort(running)));
             match failure {
                 Failure::Error(error) => return Err(error),
                 Failure::Conflict if progress.lacks_primary.get() => (),
@@ -195,7 +199,7 @@ impl CacheCoordinator {
             let result = LockingAttempt::new(self, &keyspace, &running, &mut progress)
                 .with_all_keys_locked(work(running.id))
                 .await;
-            drop(runtime::spawn(Rc::clone(self).finish(running, false)));
+            drop(runtime::spawn(Rc::clone(self).abort(running)));
 
             match result {
                 Ok(Some(reply)) => return Ok(reply),
@@ -245,7 +249,7 @@ impl CacheCoordinator {
         let all = Vec::from_iter(self.running.borrow().values().cloned());
         for running in all {
             running.tick_count.update(|it| it + 1);
-            if running.is_committed.get().is_some() && MARKED_TICKS_MAX < running.tick_count.get() {
+            if running.is_aborted.get() && OUTCOME_TICKS_MAX < running.tick_count.get() {
                 self.running.borrow_mut().remove(&running.id);
             } else if running.tick_count.get().is_multiple_of(RENEWAL_TICKS) {
                 let step = running.latest_step();
@@ -294,9 +298,9 @@ impl CacheCoordinator {
         request: &Conditional,
         attempt: &mut LockingAttempt<'_, '_>,
         waits: bool,
-    ) -> Result<(Reply, Prepared), Failure> {
+    ) -> Result<(Reply, Option<Written>), Failure> {
         attempt.begin(waits).await?;
-        let folded = request.with_folds(attempt, &self.host.context).await?;
+        let folded = request.with_folds(attempt).await?;
         let request = folded.as_ref().unwrap_or(request);
         let destination =
             Destination::Memory { budget: keyspace.cache().store().memory_bytes_max() };
@@ -305,53 +309,47 @@ impl CacheCoordinator {
             .await?;
         let (reply, effects) = evaluated.unwrap_or((Reply::NullArray, Effects::default()));
         stall_at(Probe::KeysLocked).await;
-        let prepared = attempt.prepare(effects).await?;
-        if !matches!(prepared, Prepared::NoWrites) {
+        let written = attempt.prepare(effects).await?;
+        if written.is_some() {
             stall_at(Probe::KeysMarked).await;
         }
-        Ok((reply, prepared))
+        Ok((reply, written))
     }
 
     /// Returns `false` if the attempt must be aborted instead. `Err` is the reply if the outcome is unknown.
     async fn try_commit(
         self: &Rc<Self>,
         running: &Rc<Running>,
-        prepared: &Prepared,
+        written: Option<&Written>,
         order: &PipelineOrder,
     ) -> Result<bool, Reply> {
-        let Prepared::WithDecider(written) = prepared else {
-            let is_confirmed = Rc::clone(self).finish(Rc::clone(running), true).await;
-            return if is_confirmed { Ok(true) } else { Err(unanswered(true)) };
+        let result = match written {
+            Some(written) => self.commit_prepared(running.id, written, order).await,
+            None => Ok(true),
         };
-        let result = self.commit_prepared(running.id, written, order).await;
         if result != Ok(false) {
             self.running.borrow_mut().remove(&running.id);
         }
         result
     }
 
-    /// Returns whether every participant has confirmed the outcome.
-    async fn finish(self: Rc<Self>, running: Rc<Running>, is_committed: bool) -> bool {
-        let earlier = running.is_committed.replace(Some(is_committed));
-        assert!(earlier.is_none(), "an attempt has one outcome");
+    async fn abort(self: Rc<Self>, running: Rc<Running>) {
+        assert!(!running.is_aborted.replace(true), "an attempt has one outcome");
         assert!(
             self.running.borrow().contains_key(&running.id),
             "an attempt is renewed until it has an outcome"
         );
+
         let step = running.latest_step();
         let calls = running.routes().into_iter().map(async |route| {
-            if is_committed {
-                stall_at(Probe::CommitSent).await;
+            if self.send_outcome(&running, route, &step).await.is_some() {
+                running.retain(|node| node != route.primary.node);
             }
-            let reply = self.send_outcome(&running, route, &step).await?;
-            running.retain(|node| node != route.primary.node);
-            matches!(reply, Forwarded::Reply(reply) if !reply.is_error()).then_some(())
         });
-        let is_confirmed = !join_all(calls).await.contains(&None);
+        join_all(calls).await;
         if running.routes.borrow().is_empty() {
             self.running.borrow_mut().remove(&running.id);
         }
-        is_confirmed
     }
 
     /// Returns `None` if there is no answer in time.

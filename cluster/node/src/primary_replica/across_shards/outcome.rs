@@ -128,7 +128,7 @@ impl Participant {
         verdict: Verdict,
         now: Micros,
     ) {
-        let entry = Entry::Unmark { shard: shard.shard, transaction: id };
+        let entry = Entry::EndIntent { shard: shard.shard, transaction: id };
         self.host.write_entries.borrow_mut().add(shard, &entry);
         self.host.observe_change(shard, Subject::Outcome(id));
         self.finish_part(keyspace, shard, &mut intent.writes.part, verdict, now);

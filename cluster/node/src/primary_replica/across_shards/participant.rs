@@ -7,31 +7,24 @@ use std::rc::Rc;
 
 use evenkeel_core::consensus::ReplicaId;
 use evenkeel_core::placement::catalog::ShardId;
-use evenkeel_core::planted::PlantedBug;
-use evenkeel_core::primary_replica::{Input, Process};
-use evenkeel_core::probes::Probe;
+use evenkeel_core::primary_replica::Input;
 use evenkeel_wire::error::ErrorKind;
-use evenkeel_wire::peer::primary_replica::Entry;
 use evenkeel_wire::reply::Reply;
 
 use super::step::{Action, LockAll, ParticipantStep, Read, ShardWrites, Verdict};
 use crate::api::TransactionStatus;
-use crate::context::now;
 use crate::diagnostics::counters::count;
 use crate::encoding::transaction::TransactionId;
 use crate::primary_replica::host::Host;
 use crate::primary_replica::keyspace::Keyspace;
 use crate::primary_replica::locks::KeyId;
-use crate::primary_replica::replies::unanswered;
-use crate::primary_replica::uncommitted::{Recipient, SharedRecipient};
+use crate::primary_replica::uncommitted::SharedRecipient;
 use crate::primary_replica::waiting::NotExecuted;
 use crate::primary_replica::work::Work;
 use crate::task::step::conflict;
 
 /// A coordinator counts as lost after this many ticks without a step. A relay begins sooner.
 pub(super) const IDLE_TICKS_MAX: u32 = 30;
-/// The same if keys are marked and the coordinator is running. It repeats an outcome for as long.
-pub(super) const MARKED_TICKS_MAX: u32 = 300;
 
 /// Executes the steps of coordinators.
 #[derive(evenkeel_derive::Tables)]
@@ -55,7 +48,6 @@ pub(crate) struct Participations {
 pub(super) struct Participation {
     pub(super) id: TransactionId,
     pub(super) coordinator: u64,
-    run_id: u64,
     /// The wall time of its first lock. No later expiry removes a key.
     pub(super) locked_ms: u64,
     idle_ticks: u32,
@@ -67,24 +59,16 @@ pub(super) struct Participation {
     /// The writes that are not applied yet.
     pub(super) parts: BTreeMap<u16, ShardWrites>,
     pub(super) state: State,
-    pub(super) has_marks: bool,
-    /// It is prepared, and its only part is that of the decider.
-    pub(super) decides: bool,
-    /// A prepared shard has got another primary.
-    has_lost_part: bool,
-    /// Waits for the commit.
-    pub(super) recipient: Option<SharedRecipient>,
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum State {
     #[default]
     Locked,
+    /// Its only part is that of the decider.
     Prepared,
     Committed,
     Aborted,
-    /// The outcome is unknown, so the written keys are deleted.
-    InDoubt,
 }
 
 impl Participations {
@@ -100,14 +84,6 @@ impl Participations {
             .for_each(|it| it.idle_ticks = 0);
     }
 
-    /// Returns the marks that a new copy of a shard needs.
-    pub(crate) fn marks(&self, shard: u16) -> impl Iterator<Item = Entry<'_>> {
-        self.all.iter().filter(|(_, it)| it.has_marks).flat_map(move |(&transaction, it)| {
-            let keys = it.parts.get(&shard).into_iter().flat_map(ShardWrites::keys);
-            keys.map(move |key| Entry::Mark { key, transaction })
-        })
-    }
-
     /// Returns one locked key of each prepared transaction that has not yet written to a shard.
     pub(crate) fn first_keys(&self, shard: u16) -> impl Iterator<Item = KeyId> {
         let prepared = self.all.values().filter(|it| it.state == State::Prepared);
@@ -118,8 +94,7 @@ impl Participations {
     /// Removes and returns a transaction that this shard may commit.
     pub(super) fn take_decider(&mut self, id: TransactionId, shard: u16) -> Option<Participation> {
         let own = self.all.get(&id)?;
-        let may_commit =
-            own.decides && own.state == State::Prepared && own.parts.contains_key(&shard);
+        let may_commit = own.state == State::Prepared && own.parts.contains_key(&shard);
         may_commit.then(|| self.all.remove(&id))?
     }
 
@@ -207,13 +182,12 @@ impl Participant {
             (
                 None,
                 Some(
-                    Action::Read(Read { coordinator: Some(coordinator), run_id, .. })
-                    | Action::LockAll(LockAll { coordinator: Some(coordinator), run_id, .. }),
+                    Action::Read(Read { coordinator: Some(coordinator), .. })
+                    | Action::LockAll(LockAll { coordinator: Some(coordinator), .. }),
                 ),
             ) => Participation {
                 id,
                 coordinator: *coordinator,
-                run_id: *run_id,
                 locked_ms: self.host.context.wall_ms(),
                 ..Participation::default()
             },
@@ -241,10 +215,6 @@ impl Participant {
             (Some(Action::Prepare(writes)), State::Locked) => {
                 self.prepare(keyspace, &mut own, writes, recipient)
             }
-            (Some(Action::Finish(true)), State::Prepared) if !own.decides => {
-                (own.state, own.recipient) = (State::Committed, Some(recipient.clone()));
-                Ok(if own.has_lost_part { unanswered(true) } else { Reply::OK })
-            }
             (Some(Action::Finish(false)), State::Locked | State::Prepared) => {
                 own.abort();
                 Ok(Reply::OK)
@@ -270,28 +240,10 @@ impl Participant {
     /// Ends the transactions of lost coordinators. Must be called at each tick.
     pub(in crate::primary_replica) fn expire_participations(&self, keyspace: &Keyspace) {
         keyspace.participations().all.values_mut().for_each(|it| it.idle_ticks += 1);
-        let is_awaited = |it: &Participation| {
-            let coordinator = Process { node: ReplicaId(it.coordinator), run_id: it.run_id };
-            it.has_marks
-                && it.idle_ticks <= MARKED_TICKS_MAX
-                && self.host.is_reachable(coordinator, now())
-        };
-        let lost = keyspace
-            .participations()
-            .take_if(|it| it.is_open() && IDLE_TICKS_MAX < it.idle_ticks && !is_awaited(it));
+        let lost =
+            keyspace.participations().take_if(|it| it.is_open() && IDLE_TICKS_MAX < it.idle_ticks);
         for mut own in lost {
-            if own.has_marks && !PlantedBug::DoubtfulKeysKept.is_planted() {
-                Probe::CoordinatorLost.reach();
-                tracing::warn!(
-                    keyspace = keyspace.cache().name(),
-                    coordinator = self.host.placement.name_of(ReplicaId(own.coordinator)),
-                    "deleting the keys of a transaction whose coordinator failed during the commit"
-                );
-                count(&self.in_doubt_count);
-                own.state = State::InDoubt;
-            } else {
-                own.abort();
-            }
+            own.abort();
             self.advance(keyspace, own);
         }
         limit_expiry(keyspace);
@@ -300,14 +252,9 @@ impl Participant {
     /// Applies as much of an outcome as possible. Then releases the locks, or stores the transaction.
     pub(super) fn advance(&self, keyspace: &Keyspace, mut own: Participation) {
         let id = own.id;
-        assert!(!own.has_marks || own.state != State::Locked, "keys are marked only by a prepare");
-        assert!(
-            own.recipient.is_none() || own.state == State::Committed,
-            "a committed transaction keeps its outcome"
-        );
 
         if !own.is_open() {
-            self.finish_parts(keyspace, &mut own);
+            self.abort_parts(keyspace, &mut own);
         }
         if own.is_open() && (own.holds_all || !own.keys.is_empty()) || !own.parts.is_empty() {
             let mut participations = keyspace.participations();
@@ -331,12 +278,6 @@ impl Participant {
         if keyspace.locks().unlock(&own.keys, id) || frees_all {
             self.host.wakeup.wake();
         }
-        if let Some(recipient) = own.recipient {
-            self.host.replies.deliver(
-                Recipient::Shared(recipient),
-                if own.has_lost_part { unanswered(true) } else { Reply::OK },
-            );
-        }
     }
 }
 
@@ -348,8 +289,8 @@ fn limit_expiry(keyspace: &Keyspace) {
         .limit_expiry(locked_ms.into_iter().chain(keyspace.intents().locked_ms()).min());
 }
 
-/// Removes a shard from all transactions, because it was flushed or has another primary. A prepared
-/// transaction counts as having come first, unless this shard was to decide it.
+/// Removes a shard from all transactions, because it was flushed or has another primary. A
+/// transaction with an intent there counts as having come first.
 pub(in crate::primary_replica) fn leave_transactions(host: &Host, shard: ShardId, is_flush: bool) {
     let Some(keyspace) = host.keyspaces.borrow().get(&shard.keyspace).cloned() else { return };
     host.end_waiting(&keyspace, |it| it.shard == shard);
@@ -364,17 +305,11 @@ pub(in crate::primary_replica) fn leave_transactions(host: &Host, shard: ShardId
     let affected = keyspace.participations().take_if(|it| it.shards.contains(&shard.shard));
     for mut own in affected {
         // The next primary may give the locks in this shard to another transaction.
-        if own.state == State::Locked || own.decides && !own.parts.contains_key(&shard.shard) {
-            own.abort();
-        } else if own.parts.remove(&shard.shard).is_some() {
-            own.has_lost_part |= !is_flush;
-            if own.decides {
-                own.abort();
-            }
-            if is_flush {
-                host.step(Input::TransactionEnded(shard));
-            }
+        let is_decider = own.state != State::Locked && own.parts.remove(&shard.shard).is_some();
+        if is_decider && is_flush {
+            host.step(Input::TransactionEnded(shard));
         }
+        own.abort();
         // Another of its shards may be about to be removed too, so nothing is applied yet.
         let mut participations = keyspace.participations();
         participations.has_unfinished = true;

@@ -43,7 +43,7 @@ pub(super) enum Action {
     /// The coordinator is still working.
     #[prost(message, tag = "6")]
     Renew(()),
-    /// The reply is that of the command. Needs cluster version 5.
+    /// The reply is that of the command.
     #[prost(message, tag = "7")]
     Query(Query),
     /// The reply is 1 once the coordinator has locked all keys and no transaction holds one, and 0 until then. Needs
@@ -57,8 +57,6 @@ pub(super) struct LockAll {
     /// As in `Read`. Without it, the step only checks that the lock has lasted.
     #[prost(uint64, optional, tag = "1")]
     pub(super) coordinator: Option<u64>,
-    #[prost(fixed64, tag = "2")]
-    pub(super) run_id: u64,
     /// The shards of which the participant must be the primary, with their epochs.
     #[prost(btree_map = "uint32, uint64", tag = "3")]
     pub(super) epochs: BTreeMap<u32, u64>,
@@ -88,9 +86,6 @@ pub(super) struct Read {
     /// Locked keys, and chunks of their tables, whose values are needed.
     #[prost(bytes = "bytes", repeated, tag = "5")]
     pub(super) wanted: Vec<Bytes>,
-    /// The coordinator's process.
-    #[prost(fixed64, tag = "6")]
-    pub(super) run_id: u64,
 }
 
 #[derive(Clone, PartialEq, Eq, prost::Message)]
@@ -110,15 +105,12 @@ pub(super) struct Writes {
     /// By shard.
     #[prost(btree_map = "uint32, message", tag = "1")]
     pub(super) parts: BTreeMap<u32, ShardWrites>,
-    /// The transaction writes more than one shard, and has no decider.
-    #[prost(bool, tag = "2")]
-    pub(super) needs_marks: bool,
     /// See `Effects`.
     #[prost(bool, tag = "3")]
     pub(super) may_add: bool,
     #[prost(uint64, tag = "4")]
     pub(super) time_us: u64,
-    /// Needs cluster version 5.
+    /// `None` if the transaction writes nothing.
     #[prost(message, optional, tag = "5")]
     pub(super) decider: Option<Decider>,
 }
@@ -142,7 +134,7 @@ pub(super) struct PreparedWrites {
     pub(super) part: ShardWrites,
 }
 
-/// A request for whichever node is a shard's primary. Needs cluster version 5.
+/// A request for whichever node is a shard's primary.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub(crate) struct ShardStep {
     #[prost(fixed64, tag = "1")]

@@ -229,7 +229,6 @@ impl ValueFetcher {
                     return PeerValue::Value(value);
                 }
                 ForwardResult::Reply(Reply::Null) => (),
-                // For example, the replica runs an older release.
                 ForwardResult::Reply(_) | ForwardResult::Unserved(_) | ForwardResult::Lost => {
                     is_certain = false
                 }

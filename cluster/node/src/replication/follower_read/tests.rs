@@ -61,11 +61,7 @@ fn read_index_round_trips() {
     let read_index = ReadIndex { ballot, commit: LogIndex(9), time_ms: 1 << 42 };
     assert_eq!(ReadIndex::decode(&read_index.encode()), Some(read_index));
     assert_eq!(ReadIndex::decode(&Reply::Array(vec![Reply::Integer(1)])), None);
-    assert_eq!(
-        ReadIndex::decode(&Reply::error("ERR a request for no shard")),
-        None,
-        "the reply of an older release"
-    );
+    assert_eq!(ReadIndex::decode(&Reply::error("ERR a request for no shard")), None);
 }
 
 /// Starts three nodes with one shard. The shard's leader is last in the result.

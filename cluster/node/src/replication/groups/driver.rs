@@ -19,7 +19,7 @@ use evenkeel_engine::limits::RECORD_OVERHEAD_MAX;
 use evenkeel_engine::{Record, RecordKind, Sequence};
 use evenkeel_runtime as runtime;
 
-use crate::context::{Feature, now};
+use crate::context::now;
 use crate::diagnostics::buggify::{BuggifyPoint, buggify};
 use crate::diagnostics::counters::count;
 use crate::diagnostics::observe::{Fact, digest, observe, observed};
@@ -87,13 +87,11 @@ impl Groups {
             let is_disk_busy = before != last_flush && !self.unflushed.borrow().is_empty();
             let now = now();
             self.context.timeouts().tick(now.0);
-            if self.context.supports(Feature::BusyReports) {
-                watchdog.feed(now, self.context.config().timing.heartbeat);
-            }
+            watchdog.feed(now, self.context.config().timing.heartbeat);
             if let Some(duration) = watchdog.busy_since(&mut busy_us) {
                 self.excuse(self.context.replica(), duration);
             }
-            for number in self.numbers() {
+            for number in self.numbers().filter(|number| !self.context.is_suspended(*number)) {
                 if is_disk_busy {
                     let persisted = self.get(number).persisted;
                     self.step(number, Input::Persisted(persisted));
@@ -309,7 +307,9 @@ impl Groups {
         let now = now();
         // Skip the groups that ignore ticks. They would stay due, and this task would spin.
         let takes_ticks = |group: &std::cell::Ref<'_, Group>| {
-            !group.installing && !group.must_ignore(&Input::Tick)
+            !group.installing
+                && !group.must_ignore(&Input::Tick)
+                && !self.context.is_suspended(group.number)
         };
         let due = self.iter().filter(takes_ticks).map(|group| group.core.due_at()).min();
         let next_heartbeat = self.context.config().timing.next_heartbeat(now);

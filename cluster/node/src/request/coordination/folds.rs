@@ -14,10 +14,8 @@ use futures_util::future::join_all;
 use super::{Conditional, Failure, ReadSet, Reader};
 use crate::api::ItemCondition;
 use crate::command::codec::fold_query;
-use crate::command::properties::COMBINES;
 use crate::command::transaction::Transaction;
 use crate::command::{OwnedInvocation, Statement};
-use crate::context::{Feature, NodeContext};
 use crate::diagnostics::buggify::{BuggifyPoint, buggify_at};
 use crate::evaluation::View;
 
@@ -40,7 +38,6 @@ impl Conditional {
     pub(crate) async fn with_folds(
         &self,
         reader: &mut impl Reader,
-        context: &NodeContext,
     ) -> Result<Option<Conditional>, Failure> {
         // Any other statement or condition could need the real value of a source.
         let ([Statement::Command(owned)], []) =
@@ -49,12 +46,9 @@ impl Conditional {
             return Ok(None);
         };
 
-        let has_pages = owned.borrowed().has(COMBINES) && context.supports(Feature::StringPages);
-        let folding =
-            owned.borrowed().folding().filter(|_| context.supports(Feature::Folds) && !has_pages);
-        let Some(folding) = folding else { return Ok(None) };
+        let Some(first_source) = owned.borrowed().first_folded_source() else { return Ok(None) };
 
-        let (head, sources) = owned.arguments().split_at(folding.first_source);
+        let (head, sources) = owned.arguments().split_at(first_source);
         // The command reads its destination itself.
         let destination = head.last().filter(|_| owned.borrowed().is_write());
         let (kept, sources): (Vec<&Bytes>, Vec<&Bytes>) =
@@ -67,9 +61,7 @@ impl Conditional {
 
         let mut arguments = Vec::from_iter(head.iter().chain(kept).cloned());
         for window in folds.chunks(CONCURRENT_COUNT_MAX) {
-            let read = |fold: &Fold<'_>| {
-                reader.query(fold.shard, fold_query(folding.operator, &fold.keys))
-            };
+            let read = |fold: &Fold<'_>| reader.query(fold.shard, fold_query(&fold.keys));
             let results = join_all(window.iter().map(read)).await;
             for (fold, result) in window.iter().zip(results) {
                 // A source that has another type makes the command fail. Evaluating it gives the error.

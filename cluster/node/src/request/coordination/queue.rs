@@ -217,7 +217,7 @@ fn take_batch(queue: &Queue) -> Option<Vec<Member>> {
     let mut queue = queue.borrow_mut();
     let mut size = 0;
     let fitting = queue.iter().take(BATCH_COUNT_MAX).take_while(|Member { request, .. }| {
-        size += Statement::size_of_all(&request.transaction.statements, true);
+        size += Statement::size_of_all(&request.transaction.statements);
         size <= BATCH_SIZE_MAX && request.conditions.is_empty() && !request.fails_as_a_whole
     });
     let count = fitting.count().max(1);

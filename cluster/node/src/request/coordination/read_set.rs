@@ -9,7 +9,7 @@ use foldhash::fast::RandomState;
 use hashbrown::HashMap;
 
 use crate::api::ItemCondition;
-use crate::context::{Feature, NodeContext, Shards, TtlSettings};
+use crate::context::{NodeContext, Shards, TtlSettings};
 use crate::evaluation::hidden_keys::is_hidden;
 use crate::evaluation::{Chunking, Seen, View};
 use crate::task::step::{KeyState, KeyStates};
@@ -45,31 +45,17 @@ impl ReadSet {
             chunking: Chunking {
                 collections: !shards.are_ranges(),
                 strings: context.chunks_strings(keyspace),
-                sparse_strings: context.supports(Feature::LargeValues),
-                compact: context.supports(Feature::CompactCollections),
-                indexes: context.supports(Feature::NodeIndexes),
-                garbage: context.supports(Feature::GarbageCollection),
-                copies: context.supports(Feature::CopiesInSteps),
-                combines: context.supports(Feature::StringPages),
-                ..Chunking::default()
+                copies: true,
+                combines: true,
+                ..Chunking::IN_LOG
             },
             ..ReadSet::default()
         }
     }
 
     /// For a primary-replica keyspace.
-    pub(crate) fn in_memory(context: &NodeContext, ttls: TtlSettings, shard_count: u16) -> ReadSet {
-        let chunking = Chunking {
-            collections: true,
-            strings: true,
-            sparse_strings: context.supports(Feature::LargeValues),
-            compact: context.supports(Feature::CompactCollections),
-            indexes: context.supports(Feature::NodeIndexes),
-            combines: context.supports(Feature::StringPages),
-            tables: true,
-            shard_count,
-            ..Chunking::default()
-        };
+    pub(crate) fn in_memory(ttls: TtlSettings, shard_count: u16) -> ReadSet {
+        let chunking = Chunking { combines: true, shard_count, ..Chunking::IN_MEMORY };
         ReadSet { ttls, chunking, ..ReadSet::default() }
     }
 

@@ -7,6 +7,7 @@
 
 use evenkeel_core::consensus::LogIndex;
 use evenkeel_core::placement::catalog::KeyspaceId;
+use evenkeel_core::placement::catalog::VERSION_WHOLE_KEYSPACE;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
@@ -14,7 +15,7 @@ use evenkeel_wire::reply::Reply;
 use crate::command::OwnedInvocation;
 use crate::command::scan::Place;
 use crate::config::ClusterMode;
-use crate::context::{Feature, Shards};
+use crate::context::Shards;
 use crate::replication::ReadIndex;
 use crate::request::all_keys::{self, ShardReader};
 use crate::request::pipeline::Caller;
@@ -105,7 +106,7 @@ impl Router {
         caller: &Caller,
         has_deleted: &mut bool,
     ) -> Reply {
-        if self.context.supports(Feature::WholeKeyspace) {
+        if self.context.has_version(VERSION_WHOLE_KEYSPACE) {
             let reply = self.flush_atomically(shards, caller).await;
             *has_deleted |= !reply.is_error();
             return reply;
@@ -175,21 +176,19 @@ impl Router {
             Ok(commit) => commit.unwrap_or(LogIndex(u64::MAX)),
             Err(error) => return error,
         };
-        let mut from = Some(0);
-        while from.is_some() {
+        let mut cursor = Some(0);
+        while let Some(from) = cursor {
             let count;
-            (count, from) = match self.call_shard(group, Task::FlushDb { upto, from }, caller).await
-            {
-                error @ Reply::Error(_) => return error,
-                // An older release returns no cursor. Repeat until it deletes nothing.
-                Reply::Integer(count) => (count, from.filter(|_| count != 0)),
-                Reply::Array(parts) => match parts[..] {
-                    [Reply::Integer(count)] => (count, None),
-                    [Reply::Integer(count), Reply::Integer(next)] => (count, Some(next as u64)),
+            (count, cursor) =
+                match self.call_shard(group, Task::FlushDb { upto, from }, caller).await {
+                    error @ Reply::Error(_) => return error,
+                    Reply::Array(parts) => match parts[..] {
+                        [Reply::Integer(count)] => (count, None),
+                        [Reply::Integer(count), Reply::Integer(next)] => (count, Some(next as u64)),
+                        _ => return invalid_flushdb_reply(),
+                    },
                     _ => return invalid_flushdb_reply(),
-                },
-                _ => return invalid_flushdb_reply(),
-            };
+                };
             *has_deleted |= count != 0;
         }
         Reply::OK

@@ -17,7 +17,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use evenkeel_core::placement::catalog::{KeyspaceId, VERSION_TRANSACTIONS};
+use evenkeel_core::placement::catalog::KeyspaceId;
 use evenkeel_core::placement::slots;
 use evenkeel_core::planted::PlantedBug;
 use evenkeel_core::probes::Probe;
@@ -34,7 +34,7 @@ use crate::command::scatter::CROSS_SLOT;
 use crate::command::transaction::{Destination, Transaction};
 use crate::command::{Invocation, Statement};
 use crate::config::ClusterMode;
-use crate::context::{Feature, NodeContext, Shards, now};
+use crate::context::{NodeContext, Shards, now};
 use crate::diagnostics::counters::count;
 use crate::encoding::transaction::TransactionId;
 use crate::evaluation::hidden_keys::is_hidden;
@@ -57,26 +57,15 @@ const ARGUMENT_OVERHEAD: usize = 32;
 const ROOT_SIZE: usize = 2560;
 
 impl Router {
-    /// Returns whether the cluster version allows transactions across shards.
-    pub(crate) fn has_transactions(&self) -> bool {
-        VERSION_TRANSACTIONS <= self.placement.map().catalog().version()
-    }
-
     /// Returns whether this node coordinates the commands of RESP clients.
     pub(crate) fn coordinates(&self) -> bool {
-        self.context.config().mode == ClusterMode::Proxy && self.has_transactions()
+        self.context.config().mode == ClusterMode::Proxy
     }
 
     /// Returns whether a command needs a coordinator even within one shard, in case its value is large.
     pub(super) fn may_copy_in_steps(&self, command: &Invocation<'_>) -> bool {
         let slot = |index: usize| command.keys().nth(index).map(slots::slot);
-        let copies = || {
-            command.has(COPIES)
-                && slot(0) != slot(1)
-                && self.context.supports(Feature::CopiesInSteps)
-        };
-        let combines = || command.has(COMBINES) && self.context.supports(Feature::StringPages);
-        command.has(COPIES | COMBINES) && (copies() || combines()) && self.coordinates()
+        (command.has(COMBINES) || command.has(COPIES) && slot(0) != slot(1)) && self.coordinates()
     }
 
     /// Returns whether commands of one shard need a coordinator, because their writes may not fit into one
@@ -107,10 +96,7 @@ impl Router {
         }
         // The leader alone can write more chunks than a coordinator.
         let in_entry = sizes.values().sum();
-        VALUE_SIZE_MAX < in_entry
-            && total - in_entry < 2 * VALUE_SIZE_MAX
-            && self.context.supports(Feature::LargeTransactions)
-            && self.coordinates()
+        VALUE_SIZE_MAX < in_entry && total - in_entry < 2 * VALUE_SIZE_MAX && self.coordinates()
     }
 
     /// Fills in this module's fields of the status.
@@ -146,7 +132,7 @@ impl Router {
         keys: impl Fn() -> BTreeSet<Bytes>,
         read: impl AsyncFn(Caller) -> Reply,
     ) -> Reply {
-        if !self.has_transactions() || PlantedBug::ScatteredReadNotIsolated.is_planted() {
+        if PlantedBug::ScatteredReadNotIsolated.is_planted() {
             return read(caller).await;
         }
         let routing = self.routing_version();
@@ -236,7 +222,7 @@ impl Router {
         attempt: &mut OptimisticAttempt<'_>,
     ) -> Result<Reply, Failure> {
         attempt.begin(if request.only_overwrites() { 0 } else { EARLY_VALUE_SIZE }).await?;
-        let folded = request.with_folds(attempt, &self.context).await?;
+        let folded = request.with_folds(attempt).await?;
         let request = folded.as_ref().unwrap_or(request);
         let evaluated = request
             .evaluate(attempt, &self.context, self.groups.feed(), Destination::Shards)

@@ -16,7 +16,7 @@ use super::{Job, Lookup, Router};
 use crate::api::{Execution, Ticket};
 use crate::command::{Invocation, OwnedInvocation};
 use crate::config::ClusterMode;
-use crate::context::{Feature, Shards};
+use crate::context::Shards;
 use crate::diagnostics::buggify::{BuggifyPoint, batch_limit, buggify_sometimes};
 use crate::request::pipeline::{Kind, PipelineOrder, ReadTarget, RepeatedRead, SlicedRead};
 use crate::router::cold_value::{ColdValue, ValueLocation, WAIT_MAX};
@@ -141,7 +141,6 @@ impl Router {
         let skipped_count = &self.sliced_reads.skipped_count;
         skipped_count.replace(skipped_count.get().saturating_sub(1)) == 0
             && self.context.config().mode != ClusterMode::Redirect
-            && self.context.supports(Feature::SlicedReads)
     }
 
     #[inline]

@@ -29,7 +29,6 @@ use crate::command::properties::{CONSUMES, WRITES_ARGUMENTS};
 use crate::command::transaction::Transaction;
 use crate::command::{Invocation, OwnedInvocation, Statement};
 use crate::config::ClusterMode;
-use crate::context::Feature;
 use crate::diagnostics::buggify::{BuggifyPoint, batch_limit, buggify_at};
 use crate::diagnostics::observe::digest;
 use crate::request::pipeline::{Caller, Entry, Kind, Permit, PipelineOrder, Slots};
@@ -177,7 +176,7 @@ impl GroupClient {
 
         let is_redirected = self.context.config().mode == ClusterMode::Redirect
             && !self.groups.get(group).is_leader();
-        if command.returns_values() || is_redirected || !self.context.supports(Feature::Batches) {
+        if command.returns_values() || is_redirected {
             return None;
         } else if size <= SMALL_SIZE_MAX && command.has(WRITES_ARGUMENTS) {
             return Some(batch_of_strings(group));

@@ -18,7 +18,6 @@ use super::{Transfer, invalid_page};
 use crate::command::codec;
 use crate::command::string_pages::{PAGE_SIZE, StringPage};
 use crate::command::transfer::transfer_key;
-use crate::context::Feature;
 use crate::encoding::refusal::UnreadString;
 use crate::request::pipeline::PipelineOrder;
 use crate::server::Node;
@@ -83,12 +82,7 @@ impl Node {
         order.set_never_redirects();
         let transfer = Transfer { node: Rc::clone(self), keyspace, order };
         let reader = Rc::new(Reader { transfer, key, client });
-        Box::pin(in_task(async move {
-            match reader.transfer.node.context.supports(Feature::StringPages) {
-                true => reader.get(found).await,
-                false => Err(Reply::error(found.to_string())),
-            }
-        }))
+        Box::pin(in_task(async move { reader.get(found).await }))
     }
 }
 

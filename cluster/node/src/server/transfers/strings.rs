@@ -9,7 +9,6 @@ use crate::api::Execution;
 use crate::command::restore::StringParts;
 use crate::command::transfer::transfer_key;
 use crate::command::{Invocation, OwnedInvocation, codec};
-use crate::context::Feature;
 use crate::evaluation::STRING_SIZE_MAX;
 use crate::request::pipeline::{Kind, Nesting, PipelineOrder, Slots};
 use crate::server::Node;
@@ -28,7 +27,7 @@ impl Node {
         order: &PipelineOrder,
     ) -> Option<Execution> {
         let value_index = command.large_value_index()?;
-        if !self.has_transfers(keyspace) || !self.context.supports(Feature::StringPages) {
+        if !self.has_transfers(keyspace) {
             return command.check_string_size(self.string_size_max(keyspace)).map(Execution::Done);
         }
 

@@ -25,7 +25,6 @@ use super::{CHUNK_BYTES, SnapshotSender, Stream};
 use crate::context::{PLACEMENT_GROUP, keyspace_of};
 use crate::diagnostics::buggify::{BuggifyPoint, buggify_at};
 use crate::diagnostics::counters::count;
-use crate::diagnostics::observe::sends_live_copies;
 use crate::encoding::entry::put_bytes;
 use crate::snapshot::DELETED_VERSION;
 use crate::state_machine::{CopyCursor, CopyPart};
@@ -63,12 +62,11 @@ pub(crate) struct SentCopy<'a>(Stream<'a>);
 impl SnapshotSender {
     /// Returns whether a follower should get a live copy. The other kind of snapshot needs no checkpoint and
     /// leaves the old keys in place meanwhile, but needs room for the whole shard on both nodes.
-    pub(crate) fn prefers_live_copy(&self, number: u32, to: ReplicaId, has_failed: bool) -> bool {
+    pub(crate) fn prefers_live_copy(&self, number: u32, has_failed: bool) -> bool {
         let is_wanted = || {
             has_failed || self.is_large(number) || buggify_at(BuggifyPoint::SpillAll, "live-copy")
         };
-        let is_possible = self.peers.takes_live_copies(to) && sends_live_copies();
-        number != PLACEMENT_GROUP && is_possible && is_wanted()
+        number != PLACEMENT_GROUP && is_wanted()
     }
 
     /// Sends all frames of a live copy. The caller should hold no pin.

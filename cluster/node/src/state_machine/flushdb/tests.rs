@@ -81,8 +81,10 @@ fn flushdb_finishes_under_continuous_writes() {
         let mut keys = Vec::new();
         let mut from = Some(0);
         let mut step_count = 0;
-        while from.is_some() {
-            let (Reply::Array(parts), writes) = run_step(from) else { panic!("expected an array") };
+        while let Some(cursor) = from {
+            let (Reply::Array(parts), writes) = run_step(cursor) else {
+                panic!("expected an array")
+            };
             keys.extend(writes.iter().map(|write| write.key().clone()));
             from = if let [_, Reply::Integer(next)] = parts[..] { Some(next as u64) } else { None };
             step_count += 1;
@@ -91,6 +93,5 @@ fn flushdb_finishes_under_continuous_writes() {
         keys.sort();
         keys.dedup();
         assert_eq!(keys.len(), 2 * COUNT_MAX + 5);
-        assert_eq!(run_step(None).0, Reply::Integer(0), "an older release repeats until it gets 0");
     });
 }

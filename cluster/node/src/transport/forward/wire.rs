@@ -33,8 +33,8 @@ const RUN: [u32; 2] = [0, 4];
 /// Likewise, marks an `EvictionRequest`.
 const EVICT: [u32; 2] = [0, 5];
 
-/// A message for a node, and not for one of its groups. Released nodes expect it as a command for
-/// the placement group, and release 0.1.0 rejects it.
+/// A message for a node, and not for one of its groups. It travels as a command for the placement
+/// group.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum NodeMessage<'a> {
     /// Asks for the wall clock.
@@ -120,7 +120,7 @@ pub(super) fn encode_request(id: u64, request: &Request, map_epoch: u64) -> Forw
             forward.watches = watches.iter().map(watch).collect();
         }
         Task::FlushDb { upto, from } => {
-            (forward.flush_upto, forward.flush_from) = (Some(upto.0), *from);
+            (forward.flush_upto, forward.flush_from) = (Some(upto.0), Some(*from));
             forward
                 .commands
                 .push(ForwardedCommand { arguments: vec![Bytes::from_static(b"FLUSHDB")] });
@@ -189,7 +189,7 @@ pub(crate) fn decode_request(forward: Forward) -> Option<Request> {
     } else if let Some(Watch { key, version }) = forward.value_of {
         Task::Value { key, version }
     } else if let Some(upto) = forward.flush_upto {
-        Task::FlushDb { upto: LogIndex(upto), from: forward.flush_from }
+        Task::FlushDb { upto: LogIndex(upto), from: forward.flush_from? }
     } else if !forward.versions_of.is_empty() {
         Task::Versions(forward.versions_of)
     } else if forward.transaction {

@@ -1,7 +1,6 @@
 //! Sends the frames of pub/sub.
 
 use evenkeel_core::consensus::ReplicaId;
-use evenkeel_core::placement::catalog::VERSION_PUBSUB;
 use evenkeel_wire::peer::pubsub::Frame;
 
 use super::Peers;
@@ -10,17 +9,13 @@ use super::Peers;
 const QUEUE_PERCENT_MAX: usize = 50;
 
 impl Peers {
-    /// Returns whether a peer is connected and understands these frames.
-    pub(crate) fn takes_pubsub(&self, to: ReplicaId) -> bool {
-        self.by_replica.borrow().get(&to).is_some_and(|link| {
-            let version = link.reported.version.get().max(self.cluster_version.get());
-            link.is_open() && VERSION_PUBSUB <= version
-        })
+    pub(crate) fn is_open(&self, to: ReplicaId) -> bool {
+        self.by_replica.borrow().get(&to).is_some_and(|link| link.is_open())
     }
 
     /// Queues a frame. Returns `false` if it is dropped.
     pub(crate) fn send_pubsub(&self, to: ReplicaId, frame: &Frame) -> bool {
-        if !self.takes_pubsub(to) || self.is_filled_to(to, QUEUE_PERCENT_MAX) {
+        if !self.is_open(to) || self.is_filled_to(to, QUEUE_PERCENT_MAX) {
             return false;
         }
         let link = &self.by_replica.borrow()[&to];

@@ -18,7 +18,6 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use evenkeel_core::consensus::ReplicaId;
-use evenkeel_core::placement::catalog::VERSION_RELAYS;
 use evenkeel_core::planted::PlantedBug;
 use evenkeel_core::probes::Probe;
 use evenkeel_runtime::clock::monotonic_us;
@@ -192,7 +191,6 @@ impl Peers {
     fn needs_relay(&self, link: &Link) -> bool {
         let since_us = link.relay.dialling_since_us.get();
         since_us.is_some_and(|since_us| since_us + UNREACHABLE_US_MIN <= monotonic_us())
-            && VERSION_RELAYS <= self.cluster_version.get()
             && !link.relay.is_peer_dead.get()
             && !link.is_fenced.get()
             && !self.stopped.get()

@@ -216,7 +216,7 @@ fn only_an_unanswered_frame_makes_an_on_demand_link_unresponsive() {
     let me = NodeIdentity { cluster: 1, replica: ReplicaId(9), name: "n9".to_owned() };
     let peers = Rc::new(Peers::new(me, &[]));
     let map = PlacementMap::initial((1..=9).map(|it| node(it, &format!("n{it}"))).collect(), 1);
-    peers.update(&map.unwrap().starting_at(catalog::VERSION_LEARNERS).unwrap());
+    peers.update(&map.unwrap().starting_at(catalog::VERSION_SUPPORTED).unwrap());
     let links = ["n1", "n7", "n8"].map(|name| peers.link(name).unwrap());
     peers.send(ReplicaId(8), &peers.map_reply());
     assert_eq!(links.each_ref().map(|it| it.is_unused()), [false, true, false]);
@@ -244,7 +244,7 @@ fn a_link_that_was_never_used_is_asked_for_its_version() {
     let identity = |id| NodeIdentity { cluster: 1, replica: ReplicaId(id), name: format!("n{id}") };
     let peers = Rc::new(Peers::new(identity(9), &[]));
     let map = PlacementMap::initial((1..=9).map(|id| node(id, &format!("n{id}"))).collect(), 1);
-    peers.update(&map.unwrap().starting_at(catalog::VERSION_LEARNERS).unwrap());
+    peers.update(&map.unwrap().starting_at(catalog::VERSION_SUPPORTED).unwrap());
     let since_us = runtime::clock::monotonic_us();
     for member in [6, 7, 8].map(identity) {
         assert!(!peers.have_reported_since(since_us));

@@ -1,12 +1,9 @@
 //! What each peer has reported about its release and its placement map.
 //!
-//! `Hello::version_max` is the highest cluster version that the sender supports. Release 0.1.0
-//! sends 1, and accepts any higher value.
+//! `Hello::version_max` is the highest cluster version that the sender supports.
 
 use std::cell::Cell;
 
-use evenkeel_core::consensus::ReplicaId;
-use evenkeel_core::placement::catalog::VERSION_LIVE_COPIES;
 use evenkeel_wire::peer::messages::Hello;
 
 use super::{Link, Peers};
@@ -23,13 +20,6 @@ impl Peers {
     /// Returns the highest cluster version that a member supports, or `None` if it is not connected.
     pub(crate) fn supported_version(&self, name: &str) -> Option<u32> {
         self.link(name).filter(|link| link.is_responsive()).map(|link| link.reported.version.get())
-    }
-
-    /// Returns whether a peer's release can receive a live copy. The cluster version does not matter, because earlier
-    /// releases can read all that it stores.
-    pub(crate) fn takes_live_copies(&self, replica: ReplicaId) -> bool {
-        let links = self.by_replica.borrow();
-        links.get(&replica).is_some_and(|link| VERSION_LIVE_COPIES <= link.reported.version.get())
     }
 
     /// Returns whether every connected member has been heard since this time, so that

@@ -32,9 +32,8 @@ const TOP_SIZE_MAX: usize = VALUE_SIZE_MAX / 4;
 const TABLE_TOP_SIZE_MAX: usize = 64;
 /// A table has no sweeper to finish a removal, so that may read this many times more.
 const REMOVAL_FACTOR: usize = 16;
-/// Maximum number of bytes that one command reads. Evaluation blocks the node's only thread. It is doubled
-/// where the watchdog runs and collections can be that large.
-const READ_SIZE_MAX: usize = 64 * 1024 * 1024;
+/// Maximum number of bytes that one command reads. Evaluation blocks the node's only thread.
+const READ_SIZE_MAX: usize = 128 * 1024 * 1024;
 
 /// After this many deletes, a command leaves whole subtrees to the sweeper.
 const SUBTREE_DELETE_COUNT_MAX: usize = 1024;
@@ -218,11 +217,6 @@ impl<'v, 'a> Chunks<'v, 'a> {
         self.chunking.compact
     }
 
-    /// See `Chunking::allows_long_work`.
-    pub(super) fn is_at_version_4(&self) -> bool {
-        self.chunking.allows_long_work()
-    }
-
     pub(super) fn are_in_table(&self) -> bool {
         self.chunking.tables
     }
@@ -365,15 +359,14 @@ impl<'v, 'a> Chunks<'v, 'a> {
     }
 
     pub(super) fn has_read_much(&self) -> bool {
-        READ_SIZE_MAX / 8 < self.read_size().get()
+        READ_SIZE_MAX / 16 < self.read_size().get()
     }
 
     pub(super) fn charge(&self, size: usize) -> Result<()> {
         let counted = if self.is_removing { size / REMOVAL_FACTOR } else { size };
         let total = self.read_size().get().saturating_add(counted);
         self.read_size().set(total);
-        let size_max = || READ_SIZE_MAX << u8::from(self.chunking.allows_long_work());
-        if total <= READ_SIZE_MAX || total <= size_max() {
+        if total <= READ_SIZE_MAX {
             return if long_work::allows(size) {
                 Ok(())
             } else {
@@ -382,7 +375,7 @@ impl<'v, 'a> Chunks<'v, 'a> {
         }
         Err(past_limit(format!(
             "ERR the command would process more than {} bytes of elements: use a scan or smaller ranges",
-            size_max()
+            READ_SIZE_MAX
         )))
     }
 

@@ -14,7 +14,6 @@ use super::elements::{Keys, NEW, OLD, name_key, read_items};
 use super::leaf::{Edit, Key};
 use super::tree_node::{put_number, take_number};
 use super::{Collection, Element, Result, damaged, each};
-use crate::evaluation::rejected;
 
 impl Collection<'_, '_> {
     pub(crate) fn has_expired_fields(&self) -> bool {
@@ -98,10 +97,6 @@ impl Collection<'_, '_> {
 
         if by_time.is_empty() {
             return Ok(());
-        } else if self.earliest_ms == 0 && !self.chunks.is_at_version_4() {
-            return Err(rejected(
-                "ERR a TTL on a field needs cluster version 4: upgrade all nodes, and then run `evenkeel cluster upgrade`",
-            ));
         }
 
         by_time.sort_unstable();

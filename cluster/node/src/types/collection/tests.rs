@@ -24,7 +24,7 @@ struct Keys {
     is_packed: bool,
     leaves_garbage: bool,
     allows_compact: bool,
-    /// Nodes are written as below cluster version 6.
+    /// Nodes are written as in a backup, or by release 0.4.0.
     lacks_indexes: bool,
     /// Chunks keep their numbers and change by splices, as in memory.
     has_tables: bool,
@@ -63,7 +63,6 @@ impl View for Keys {
         Chunking {
             collections: is_on,
             strings: is_on,
-            sparse_strings: true,
             compact: self.allows_compact,
             indexes: !self.lacks_indexes,
             garbage: self.leaves_garbage,

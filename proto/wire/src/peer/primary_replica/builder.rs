@@ -148,7 +148,7 @@ impl FrameBuilder {
         put_field(2, VARINT, map_epoch, &mut self.body);
     }
 
-    /// Turns a complete `Requests` frame into `Message::RepeatableRequests`.
+    /// Sets `Requests::settled_below` in a complete frame.
     pub fn set_settled_below(&mut self, id: u64) {
         put_field(3, VARINT, id, &mut self.body);
     }

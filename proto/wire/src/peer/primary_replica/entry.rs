@@ -12,8 +12,7 @@
 //! | `PutTyped` | 7 | the fields of tag 2, then the value type 1 |
 //! | `Table` | 8 | shard 2, id 8, a `TableChange` |
 //! | `Part` | 9 | shard 2, index 4, whether it is the last 1, size 4, entries |
-//! | `Mark` | 10 | key size 2, key, transaction 8 |
-//! | `Unmark` | 11 | shard 2, transaction 8 |
+//! | `EndIntent` | 11 | shard 2, transaction 8 |
 //! | `Receipt` | 12 | shard 2, node 8, run id 8, id 8, floor 8, size 4, reply |
 //! | `History` | 13 | shard 2, epoch 8 |
 //! | `Intent` | 14 | shard 2, transaction 8, size 4, piece |
@@ -34,8 +33,7 @@ const TOUCH: u8 = 6;
 const PUT_TYPED: u8 = 7;
 const TABLE: u8 = 8;
 const PART: u8 = 9;
-const MARK: u8 = 10;
-const UNMARK: u8 = 11;
+const END_INTENT: u8 = 11;
 const RECEIPT: u8 = 12;
 const HISTORY: u8 = 13;
 const INTENT: u8 = 14;
@@ -70,12 +68,12 @@ pub enum Entry<'a> {
         /// The shard's epoch.
         epoch: u64,
     },
-    /// Counts a read of a key for the eviction policy. Needs cluster version 3.
+    /// Counts a read of a key for the eviction policy.
     Touch {
         /// The key.
         key: &'a [u8],
     },
-    /// Sets a key to a value that is no string. Needs cluster version 3.
+    /// Sets a key to a value that is no string.
     PutTyped {
         /// The key.
         key: &'a [u8],
@@ -86,31 +84,25 @@ pub enum Entry<'a> {
         /// The expiry time in Unix milliseconds, or 0 for none.
         expires_at_ms: u64,
     },
-    /// Changes a chunk table. Needs cluster version 4.
+    /// Changes a chunk table.
     Table {
         shard: u16,
         id: u64,
         change: TableChange<'a>,
     },
-    /// Some entries of a large write, which are applied with the last part. Needs cluster version 4.
+    /// Some entries of a large write, which are applied with the last part.
     Part {
         shard: u16,
         index: u32,
         is_last: bool,
         entries: &'a [u8],
     },
-    /// A prepared transaction writes a key. If the primary changes before `Unmark`, the key is deleted. Needs
-    /// cluster version 4.
-    Mark {
-        key: &'a [u8],
-        transaction: u64,
-    },
-    Unmark {
+    EndIntent {
         shard: u16,
         transaction: u64,
     },
     /// A process's request with this id was executed, and its receipts below `floor` may be dropped. The reply
-    /// is empty for `OK`; a long one continues in further entries. Needs cluster version 5.
+    /// is empty for `OK`; a long one continues in further entries.
     Receipt {
         shard: u16,
         node: u64,
@@ -119,19 +111,19 @@ pub enum Entry<'a> {
         floor: u64,
         reply: &'a [u8],
     },
-    /// The copy that is being refilled descends from that of this epoch. Needs cluster version 5.
+    /// The copy that is being refilled descends from that of this epoch.
     History {
         shard: u16,
         since_epoch: u64,
     },
-    /// The next piece of a transaction's prepared writes, which `Unmark` ends. Needs cluster version 5.
+    /// The next piece of a transaction's prepared writes.
     Intent {
         shard: u16,
         transaction: u64,
         piece: &'a [u8],
     },
     /// A transaction is committed, and these shards may still have its intents. Without any, the decision is
-    /// dropped. Needs cluster version 5.
+    /// dropped.
     Decision {
         shard: u16,
         transaction: u64,
@@ -186,13 +178,8 @@ impl<'a> Entry<'a> {
                 start(TOUCH, key.len());
                 target.extend_from_slice(key);
             }
-            Entry::Mark { key, transaction } => {
-                start(MARK, key.len());
-                target.extend_from_slice(key);
-                target.put_u64_le(transaction);
-            }
-            Entry::Unmark { shard, transaction } => {
-                start(UNMARK, shard.into());
+            Entry::EndIntent { shard, transaction } => {
+                start(END_INTENT, shard.into());
                 target.put_u64_le(transaction);
             }
             Entry::Receipt { shard, node, run_id, id, floor, reply } => {
@@ -266,12 +253,8 @@ impl<'a> Entries<'a> {
                 let is_last = self.array()? != [0];
                 Entry::Part { shard: first, index, is_last, entries: take_sized(&mut self.0)? }
             }
-            MARK => {
-                let key = self.0.split_off(..usize::from(first))?;
-                Entry::Mark { key, transaction: u64::from_le_bytes(self.array()?) }
-            }
-            UNMARK => {
-                Entry::Unmark { shard: first, transaction: u64::from_le_bytes(self.array()?) }
+            END_INTENT => {
+                Entry::EndIntent { shard: first, transaction: u64::from_le_bytes(self.array()?) }
             }
             RECEIPT => Entry::Receipt {
                 shard: first,

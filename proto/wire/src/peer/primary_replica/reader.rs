@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use super::builder::{LENGTH_DELIMITED, VARINT};
-use super::{Request, RequestsBody, Response, Responses};
+use super::{Request, Requests, Response, Responses};
 
 const FIXED_64: u8 = 1;
 
@@ -14,7 +14,7 @@ const FIXED_64: u8 = 1;
 #[derive(Clone)]
 struct Fields<'a>(&'a [u8]);
 
-pub(super) fn requests(body: &Bytes) -> Option<RequestsBody> {
+pub(super) fn requests(body: &Bytes) -> Option<Requests> {
     let mut frame = Fields(body);
     let run_id = frame.run_id()?;
     let count = frame.count(2);
@@ -34,7 +34,7 @@ pub(super) fn requests(body: &Bytes) -> Option<RequestsBody> {
         requests.push(Request { id, keyspace, shard, epoch, arguments, commands, watches });
     }
     let settled_below = if frame.0.is_empty() { None } else { Some(frame.number(3)?) };
-    frame.0.is_empty().then_some(RequestsBody { run_id, requests, settled_below })
+    frame.0.is_empty().then_some(Requests { run_id, requests, settled_below })
 }
 
 pub(super) fn responses(body: &Bytes) -> Option<Responses> {

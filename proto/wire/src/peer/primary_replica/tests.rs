@@ -50,8 +50,7 @@ fn entries_of_large_values_and_transactions_decode_only_when_whole() {
         TableChange::CancelCopy,
     ];
     let others = [
-        Entry::Mark { key: b"k", transaction: 8 },
-        Entry::Unmark { shard: 1, transaction: 8 },
+        Entry::EndIntent { shard: 1, transaction: 8 },
         Entry::Receipt { shard: 1, node: 2, run_id: 3, id: 5, floor: 4, reply: b":1\r\n" },
         Entry::History { shard: 1, since_epoch: 6 },
         Entry::Intent { shard: 1, transaction: 8, piece: b"writes" },
@@ -81,7 +80,7 @@ fn only_decode_any_accepts_these_frames() {
         Message::Heartbeat(Heartbeat { fence: 4, suspects: vec![8], ..Heartbeat::default() }),
         Message::Batch(Batch { round: 2, entries: ENCODED[0].into(), ..Batch::default() }),
         Message::Ack(Ack { round: 2, is_gap: true, ..Ack::default() }),
-        Message::Requests(Requests { run_id: 5, requests: vec![request] }),
+        Message::Requests(Requests { run_id: 5, requests: vec![request], settled_below: None }),
         Message::Responses(Responses { run_id: 5, map_epoch: 3, responses: vec![response] }),
         Message::Proposal(Bytes::from("change")),
         Message::ValueSize(1024),
@@ -112,7 +111,7 @@ fn built_frames_decode_to_their_messages() {
     }
     built[1].set_map_epoch(3);
     let expected = [
-        Message::Requests(Requests { run_id: 5, requests }),
+        Message::Requests(Requests { run_id: 5, requests, settled_below: None }),
         Message::Responses(Responses { run_id: 5, map_epoch: 3, responses }),
     ];
     for (frame, message) in built.iter().zip(expected) {
@@ -120,14 +119,6 @@ fn built_frames_decode_to_their_messages() {
         frame.encode(&mut bytes).unwrap();
         assert_eq!(decode_any(&mut bytes), Ok(Some(AnyMessage::PrimaryReplica(message))));
     }
-}
-
-#[test]
-fn earlier_releases_read_a_batch_with_an_epoch() {
-    let batch = Batch { sender: 1, receiver: 2, previous: 3, round: 4, entries: ENCODED[0].into() };
-    let body = Bytes::from(BatchBody::new(&batch, 9).encode_to_vec());
-    assert_eq!(Batch::decode(body.clone()).unwrap(), batch);
-    assert_eq!(Message::decode(BATCH, body).unwrap(), Message::BatchAtEpoch(batch, 9));
 }
 
 #[test]
@@ -139,7 +130,7 @@ fn a_frame_with_settled_requests_decodes_to_its_own_message() {
     frame.add_request(9, 0, 0, 0, &work);
     frame.set_settled_below(8);
     let requests = vec![Request { id: 9, arguments, ..transaction }];
-    let message = Message::RepeatableRequests(Requests { run_id: 5, requests }, 8);
+    let message = Message::Requests(Requests { run_id: 5, requests, settled_below: Some(8) });
     let mut bytes = BytesMut::new();
     frame.encode(&mut bytes).unwrap();
     message.encode(&mut bytes).unwrap();
@@ -151,10 +142,12 @@ fn a_frame_with_settled_requests_decodes_to_its_own_message() {
 #[test]
 fn the_frames_of_a_stream_arrive_unchanged_through_a_relay() {
     for message in [
-        Message::BatchAtEpoch(
-            Batch { round: 2, entries: ENCODED[0].into(), ..Batch::default() },
-            9,
-        ),
+        Message::Batch(Batch {
+            round: 2,
+            entries: ENCODED[0].into(),
+            map_epoch: 9,
+            ..Batch::default()
+        }),
         Message::Ack(Ack { round: 2, ..Ack::default() }),
         Message::MissingTables(MissingTables { keyspace: 2, ids: vec![9], bytes_max: 1 }),
     ] {

@@ -1,5 +1,5 @@
-//! The messages between the node of a blocked client and the node that has the wait queues of its keys. They
-//! need cluster version 4. A key's *priority* is its position in the command.
+//! The messages between the node of a blocked client and the node that has the wait queues of its keys.
+//! A key's *priority* is its position in the command.
 
 use alloc::vec::Vec;
 

@@ -193,6 +193,7 @@ fn others() -> Vec<Message> {
             client_address: "h:2".into(),
         }),
         Message::JoinReply(JoinReply {
+            first_version: 0,
             id: 1,
             epoch: 5,
             placement: BYTES,

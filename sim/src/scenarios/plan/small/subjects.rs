@@ -4,7 +4,6 @@
 
 use std::time::Duration;
 
-use evenkeel_core::placement::catalog::VERSION_SUPPORTED;
 use evenkeel_core::probes::Probe;
 
 use self::Need::{
@@ -34,8 +33,6 @@ pub(super) struct Feature {
 /// One way to exercise a feature.
 pub(super) struct Subject {
     mode: Replication,
-    /// The oldest cluster version at which its clients may start.
-    pub(super) version_min: u64,
     /// Prefixes of the names of its probes. Of the subjects for a probe, those with the longest are used.
     probes: &'static str,
     needs: &'static [Need],
@@ -72,23 +69,22 @@ pub(super) enum Need {
     Sometimes(u64, &'static Need),
 }
 
-const LATEST: u64 = VERSION_SUPPORTED as u64;
 const TYPED: Need = Sometimes(3, &Workload(TypedClients));
 const REDIRECT: Need = Sometimes(8, &Knob("redirect"));
 const CONSENSUS: &str = "consensus/ paxos/ raft/";
 const CACHE_TRANSACTIONS: &str = "primary-replica/ primary-replica/table- primary-replica/keys- primary-replica/co \
     primary-replica/marked- primary-replica/locked- primary-replica/receipt-";
 
-const fn durable(version_min: u64, probes: &'static str, needs: &'static [Need]) -> Subject {
-    Subject { mode: Replication::Paxos, version_min, probes, needs }
+const fn durable(probes: &'static str, needs: &'static [Need]) -> Subject {
+    Subject { mode: Replication::Paxos, probes, needs }
 }
 
-const fn cached(version_min: u64, probes: &'static str, needs: &'static [Need]) -> Subject {
-    Subject { mode: Replication::PrimaryReplica, version_min, probes, needs }
+const fn cached(probes: &'static str, needs: &'static [Need]) -> Subject {
+    Subject { mode: Replication::PrimaryReplica, probes, needs }
 }
 
-const fn multi_master(version_min: u64, probes: &'static str, needs: &'static [Need]) -> Subject {
-    Subject { mode: Replication::MultiMaster, version_min, probes, needs }
+const fn multi_master(probes: &'static str, needs: &'static [Need]) -> Subject {
+    Subject { mode: Replication::MultiMaster, probes, needs }
 }
 
 const fn feature(name: &'static str, share: u32, subjects: &'static [Subject]) -> Feature {
@@ -98,87 +94,87 @@ const fn feature(name: &'static str, share: u32, subjects: &'static [Subject]) -
 #[rustfmt::skip]
 pub(super) const FEATURES: &[Feature] = &[
     feature("consensus", 4, &[
-        durable(1, CONSENSUS, &[MainClients, TYPED, REDIRECT]),
-        durable(2, "consensus/ paxos/ raft/ consensus/batch- consensus/writes-",
+        durable(CONSENSUS, &[MainClients, TYPED, REDIRECT]),
+        durable("consensus/ paxos/ raft/ consensus/batch- consensus/writes-",
             &[Workload(Commands), Sometimes(3, &Knob("ranges")), REDIRECT]),
-        durable(3, CONSENSUS, &[Workload(PaxosKeyspaces), TYPED, REDIRECT]),
-        durable(1, "consensus/ paxos/ raft/ storage/", &[Knob("flushes")]),
+        durable(CONSENSUS, &[Workload(PaxosKeyspaces), TYPED, REDIRECT]),
+        durable("consensus/ paxos/ raft/ storage/", &[Knob("flushes")]),
     ]),
     feature("recovery", 4, &[
-        durable(1, "storage/ storage/write-", &[MainClients, TYPED, REDIRECT]),
-        durable(2, "storage/", &[Workload(Commands), Sometimes(3, &Knob("ranges"))]),
-        durable(3, "storage/", &[Workload(PaxosKeyspaces)]),
-        durable(3, "storage/", &[Workload(ManyKeys), ShortLog]),
+        durable("storage/ storage/write-", &[MainClients, TYPED, REDIRECT]),
+        durable("storage/", &[Workload(Commands), Sometimes(3, &Knob("ranges"))]),
+        durable("storage/", &[Workload(PaxosKeyspaces)]),
+        durable("storage/", &[Workload(ManyKeys), ShortLog]),
     ]),
     feature("corruption", 2, &[
-        durable(1, "storage/ storage/damaged-", &[MainClients, Corruption, Sometimes(2, &Knob("scrub"))]),
-        durable(3, "storage/", &[Workload(Commands), Corruption, ShortLog]),
+        durable("storage/ storage/damaged-", &[MainClients, Corruption, Sometimes(2, &Knob("scrub"))]),
+        durable("storage/", &[Workload(Commands), Corruption, ShortLog]),
     ]),
     feature("membership", 2, &[
-        durable(3, "consensus/ storage/", &[Workload(PaxosKeyspaces), SpareNode, Cause(Family::Readmissions)]),
-        cached(3, "primary-replica/", &[Workload(PrimaryReplica), SpareNode, Cause(Family::Readmissions)]),
-        multi_master(3, "multi-master/", &[Workload(MultiMaster), SpareNode, Cause(Family::Readmissions)]),
+        durable("consensus/ storage/", &[Workload(PaxosKeyspaces), SpareNode, Cause(Family::Readmissions)]),
+        cached("primary-replica/", &[Workload(PrimaryReplica), SpareNode, Cause(Family::Readmissions)]),
+        multi_master("multi-master/", &[Workload(MultiMaster), SpareNode, Cause(Family::Readmissions)]),
     ]),
     feature("spill", 3, &[
-        durable(1, "storage/ storage/expiring-", &[Knob("timed_keys"), ColdValues, ShortLog]),
-        durable(3, "storage/ transaction/", &[Workload(Commands), Shards, ColdValues, ShortLog]),
-        multi_master(3, "multi-master/", &[Workload(MultiMasterCommands), ColdValues, ShortLog]),
+        durable("storage/ storage/expiring-", &[Knob("timed_keys"), ColdValues, ShortLog]),
+        durable("storage/ transaction/", &[Workload(Commands), Shards, ColdValues, ShortLog]),
+        multi_master("multi-master/", &[Workload(MultiMasterCommands), ColdValues, ShortLog]),
     ]),
-    feature("disk-tier", 2, &[durable(1, "storage/", &[Knob("cache_disk")])]),
+    feature("disk-tier", 2, &[durable("storage/", &[Knob("cache_disk")])]),
     feature("eviction", 3, &[
-        durable(5, "eviction/", &[Workload(Eviction)]),
-        cached(3, "primary-replica/", &[Workload(PrimaryReplicaCommands), Workload(Capacity)]),
+        durable("eviction/", &[Workload(Eviction)]),
+        cached("primary-replica/", &[Workload(PrimaryReplicaCommands), Workload(Capacity)]),
     ]),
     feature("transactions", 3, &[
-        durable(3, "transaction/ chunks/ storage/", &[Workload(Commands), Shards]),
-        durable(3, "transaction/ transaction/intent- transaction/reply-", &[Workload(Bank), Shards]),
+        durable("transaction/ chunks/ storage/", &[Workload(Commands), Shards]),
+        durable("transaction/ transaction/intent- transaction/reply-", &[Workload(Bank), Shards]),
     ]),
     feature("splits", 2, &[
-        durable(3, "transaction/ split/ split/transaction-", &[Workload(Bank), Workload(Splits)]),
-        durable(3, "split/", &[Workload(PaxosKeyspaces), Workload(Splits), TYPED]),
-        durable(3, "split/", &[Workload(PaxosCommands), Workload(Splits)]),
+        durable("transaction/ split/ split/transaction-", &[Workload(Bank), Workload(Splits)]),
+        durable("split/", &[Workload(PaxosKeyspaces), Workload(Splits), TYPED]),
+        durable("split/", &[Workload(PaxosCommands), Workload(Splits)]),
     ]),
     feature("collections", 3, &[
-        durable(3, "chunks/ chunks/sta chunks/large- storage/", &[Workload(Queues), Shards]),
-        durable(5, "consensus/ storage/",
+        durable("chunks/ chunks/sta chunks/large- storage/", &[Workload(Queues), Shards]),
+        durable("consensus/ storage/",
             &[Workload(Refills), Sometimes(2, &Workload(Commands)), Sometimes(2, &Workload(Orderings))]),
-        durable(5, "consensus/ storage/", &[Workload(Transfers), SmallSteps]),
-        durable(3, "consensus/ storage/", &[Workload(Instants), Sometimes(2, &SmallSteps)]),
-        durable(3, "consensus/ storage/", &[Workload(Sequences), Sometimes(2, &SmallSteps)]),
-        cached(5, "primary-replica/", &[Workload(Refills), Workload(Transfers), Sometimes(2, &SmallSteps)]),
+        durable("consensus/ storage/", &[Workload(Transfers), SmallSteps]),
+        durable("consensus/ storage/", &[Workload(Instants), Sometimes(2, &SmallSteps)]),
+        durable("consensus/ storage/", &[Workload(Sequences), Sometimes(2, &SmallSteps)]),
+        cached("primary-replica/", &[Workload(Refills), Workload(Transfers), Sometimes(2, &SmallSteps)]),
     ]),
     feature("messages", 2, &[
-        durable(3, CONSENSUS, &[Workload(PubSub), Workload(Notifications)]),
-        durable(4, "consensus/", &[Workload(RedisPort)]),
-        durable(3, "tracking/ consensus/", &[Workload(Tracking), Shards]),
-        cached(3, "tracking/", &[Workload(Tracking), Workload(PrimaryReplica)]),
+        durable(CONSENSUS, &[Workload(PubSub), Workload(Notifications)]),
+        durable("consensus/", &[Workload(RedisPort)]),
+        durable("tracking/ consensus/", &[Workload(Tracking), Shards]),
+        cached("tracking/", &[Workload(Tracking), Workload(PrimaryReplica)]),
     ]),
     feature("leases", 1, &[
-        durable(5, "leases/", &[Workload(Leases), Workload(DurableLeases), Shards]),
-        cached(4, "leases/", &[Workload(Leases)]),
+        durable("leases/", &[Workload(Leases), Workload(DurableLeases), Shards]),
+        cached("leases/", &[Workload(Leases)]),
     ]),
     feature("rebalancer", 2, &[
-        durable(3, "rebalancer/", &[Workload(PaxosKeyspaces), Shards]),
-        cached(3, "rebalancer/", &[Workload(PrimaryReplica)]),
-        multi_master(3, "rebalancer/", &[Workload(MultiMaster)]),
+        durable("rebalancer/", &[Workload(PaxosKeyspaces), Shards]),
+        cached("rebalancer/", &[Workload(PrimaryReplica)]),
+        multi_master("rebalancer/", &[Workload(MultiMaster)]),
     ]),
     feature("primary-replica", 4, &[
-        cached(3, "primary-replica/", &[Workload(PrimaryReplica), TYPED, REDIRECT]),
-        cached(3, "primary-replica/ primary-replica/table- primary-replica/write- primary-replica/receipt-",
+        cached("primary-replica/", &[Workload(PrimaryReplica), TYPED, REDIRECT]),
+        cached("primary-replica/ primary-replica/table- primary-replica/write- primary-replica/receipt-",
             &[Workload(PrimaryReplicaCommands)]),
     ]),
-    feature("cache-transactions", 2, &[cached(4, CACHE_TRANSACTIONS, &[Workload(CachedBank)])]),
+    feature("cache-transactions", 2, &[cached(CACHE_TRANSACTIONS, &[Workload(CachedBank)])]),
     feature("warm-restart", 3, &[
-        cached(LATEST, "primary-replica/", &[Workload(WarmRestart), Workload(PrimaryReplicaCommands),
+        cached("primary-replica/", &[Workload(WarmRestart), Workload(PrimaryReplicaCommands),
             PlannedStops, Sometimes(3, &Knob("cache_disk"))]),
-        cached(LATEST, CACHE_TRANSACTIONS, &[Workload(WarmRestart), Workload(CachedBank), PlannedStops]),
+        cached(CACHE_TRANSACTIONS, &[Workload(WarmRestart), Workload(CachedBank), PlannedStops]),
     ]),
     feature("multi-master", 3, &[
-        multi_master(3, "multi-master/", &[Workload(MultiMaster), TYPED]),
-        multi_master(3, "multi-master/", &[Workload(MultiMasterCommands)]),
+        multi_master("multi-master/", &[Workload(MultiMaster), TYPED]),
+        multi_master("multi-master/", &[Workload(MultiMasterCommands)]),
     ]),
     feature("merging-types", 3, &[
-        multi_master(5, "multi-master/", &[Workload(MergingTypes), Sometimes(3, &SmallSteps)]),
+        multi_master("multi-master/", &[Workload(MergingTypes), Sometimes(3, &SmallSteps)]),
     ]),
 ];
 

@@ -33,7 +33,7 @@ const EXTENDED_TTL_MS: u64 = 3_000_000_000_000;
 enum Interruption {
     /// A request was slow or has failed.
     Transient,
-    /// The keyspace is full, or the cluster version too low.
+    /// The keyspace is full.
     Lasting,
 }
 

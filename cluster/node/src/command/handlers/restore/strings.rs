@@ -7,7 +7,7 @@ use evenkeel_wire::reply::Reply;
 
 use super::{PART_SIZE_MAX, Part, Progress, number};
 use crate::command::handlers::arguments::argument;
-use crate::evaluation::{EvalResult, Evaluation, rejected};
+use crate::evaluation::{EvalResult, Evaluation};
 use crate::types::string::StringValue;
 
 pub(super) const TYPE_NAME: &str = "string";
@@ -89,10 +89,6 @@ pub(super) fn restore_part<'a>(
     let end = start + bytes.len();
     if arguments.count() != 8 || start < part.offset || part.len < end {
         return Err(CommandError::Syntax.into());
-    } else if !evaluation.view.chunking().sparse_strings {
-        return Err(rejected(
-            "ERR this keyspace takes no string in parts before cluster version 5, or in multi-master mode",
-        ));
     }
     evaluation.check_size(part.len)?;
     if part.keeps_old_value(evaluation) {

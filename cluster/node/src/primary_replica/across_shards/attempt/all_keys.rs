@@ -90,11 +90,7 @@ impl LockingAttempt<'_, '_> {
         (route, epochs): &Primary,
         coordinator: Option<ReplicaId>,
     ) -> Result<bool, Failure> {
-        let lock = LockAll {
-            coordinator: coordinator.map(|node| node.0),
-            run_id: self.coordinator.host.me.run_id,
-            epochs: epochs.clone(),
-        };
+        let lock = LockAll { coordinator: coordinator.map(|node| node.0), epochs: epochs.clone() };
         Ok(self.call(*route, Action::LockAll(lock)).await? == Reply::Integer(1))
     }
 }

@@ -18,7 +18,7 @@ use prost::Message as _;
 
 use crate::command::OwnedInvocation;
 use crate::command::transaction::Effects;
-use crate::context::{Deadline, Feature, Shards, now};
+use crate::context::{Deadline, Shards, now};
 use crate::encoding::transaction::{TransactionId, new_id};
 use crate::evaluation::hidden_keys::{
     CombineRequest, CombinedSource, CopyRequest, is_hidden, is_request,
@@ -185,11 +185,7 @@ impl<'a> OptimisticAttempt<'a> {
 
         let is_large =
             STRING_SIZE_MAX + VALUE_SIZE_MAX < size || parts.values().any(|it| self.is_large(it));
-        let total_bytes = if is_large && self.router.context.supports(Feature::LargeTransactions) {
-            size as u64
-        } else {
-            0
-        };
+        let total_bytes = if is_large { size as u64 } else { 0 };
 
         // An export relies on reading the decision before any intent with writes.
         let (primary, mut own) =

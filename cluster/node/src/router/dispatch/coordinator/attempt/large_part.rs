@@ -15,7 +15,6 @@ use futures_util::future::join_all;
 use prost::Message as _;
 
 use super::{Failure, OptimisticAttempt};
-use crate::context::Feature;
 use crate::diagnostics::buggify::{BuggifyPoint, buggify_at};
 use crate::encoding::transaction::KeyWrite;
 use crate::evaluation::View;
@@ -31,8 +30,7 @@ impl OptimisticAttempt<'_> {
     pub(super) fn is_large(&self, part: &Part) -> bool {
         let in_entry =
             part.writes.iter().filter(|it| !ValueType::from_byte(it.value_type as u8).is_chunk());
-        self.router.context.supports(Feature::LargeTransactions)
-            && part.flush.is_none()
+        part.flush.is_none()
             && (VALUE_SIZE_MAX < in_entry.map(size_of).sum() || self.splits_every_key())
     }
 
