@@ -34,7 +34,7 @@ pub const KEY_SIZE_MAX: usize = 64 * 1024;
 /// Maximum value size, in bytes.
 pub const VALUE_SIZE_MAX: usize = 16 * 1024 * 1024;
 /// Maximum context size, in bytes.
-pub const CONTEXT_SIZE_MAX: usize = 16 * 1024 * 1024;
+pub(crate) const CONTEXT_SIZE_MAX: usize = 16 * 1024 * 1024;
 /// Maximum number of operations in a batch.
 pub const OPERATION_COUNT_MAX: usize = 1 << 20;
 

@@ -42,7 +42,7 @@ pub const HEADROOM_DELETE_SEGMENTS: u64 = 3;
 /// checkpoint may need a new segment in each stream.
 pub const HEADROOM_MOVE_SEGMENTS: u64 = 2;
 /// Minimum number of segments in a log with a size limit.
-pub const SEGMENT_COUNT_MIN: u64 = 12;
+pub(crate) const SEGMENT_COUNT_MIN: u64 = 12;
 /// A checkpoint is due when a restart would replay more than this many segments.
 const REPLAY_SEGMENTS_MAX: u64 = 16;
 /// A checkpoint is also due above this `Engine::replay_weight` (about 80,000 small records), unless

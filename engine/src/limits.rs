@@ -12,9 +12,9 @@ pub const RECORD_PAYLOAD_SIZE_MAX: usize = VALUE_SIZE_MAX + 64 * 1024;
 /// Maximum size of a record header, in bytes.
 pub const RECORD_OVERHEAD_MAX: usize = 64;
 /// Size of the authentication tag of an encrypted record, in bytes.
-pub const SEAL_TAG_SIZE: usize = 16;
+pub(crate) const SEAL_TAG_SIZE: usize = 16;
 /// Minimum payload size for compression, in bytes.
-pub const COMPRESSED_SIZE_MIN: usize = 256;
+pub(crate) const COMPRESSED_SIZE_MIN: usize = 256;
 /// Fixed cost of replaying one record, as the number of bytes that take about as long to read.
 pub(crate) const RECORD_WEIGHT: usize = 256;
 /// Maximum size of a chunk (the unit of one write), in bytes, including header and padding.
@@ -25,12 +25,12 @@ pub const CHUNK_HEADER_SIZE: usize = 128;
 pub const GROUP_SIZE_MAX: usize = 8 * 1024 * 1024;
 /// `GROUP_SIZE_MAX` for the cold stream. It is small so that cold writes do not delay commits for
 /// long.
-pub const COLD_GROUP_SIZE_MAX: usize = 1024 * 1024;
+pub(crate) const COLD_GROUP_SIZE_MAX: usize = 1024 * 1024;
 /// Maximum number of non-durable bytes in the cold stream. Appends beyond it fail with
 /// `EngineError::Busy`.
 pub const COLD_PENDING_SIZE_MAX: usize = 4 * 1024 * 1024;
 /// Bytes read by one `Engine::scan`, unless a single chunk is larger.
-pub const SCAN_SIZE: usize = 256 * 1024;
+pub(crate) const SCAN_SIZE: usize = 256 * 1024;
 /// Maximum number of chunk buffers kept for reuse.
 pub(crate) const SPARE_COUNT_MAX: usize = 4;
 /// Minimum capacity of a new chunk buffer, in bytes, so that most chunks fit into any reused one.
@@ -43,16 +43,16 @@ pub const PENDING_SIZE_MAX: usize = 256 * 1024 * 1024;
 /// Maximum number of device reads in flight. Further reads are queued in the engine.
 pub const READ_COUNT_MAX: usize = 64;
 /// Default segment size, in bytes.
-pub const SEGMENT_SIZE_DEFAULT: u64 = 64 * 1024 * 1024;
+pub(crate) const SEGMENT_SIZE_DEFAULT: u64 = 64 * 1024 * 1024;
 /// The `Options::segment_size` of a log without a size limit that manages its own space: segments
 /// grow with the log up to `SEGMENT_SIZE_DEFAULT`, and it preallocates a reserve for a full device.
 pub const SEGMENT_SIZE_AUTO: u64 = 0;
 /// Size of the first segments with `SEGMENT_SIZE_AUTO`, in bytes.
-pub const SEGMENT_SIZE_AUTO_MIN: u64 = 4 * 1024 * 1024;
+pub(crate) const SEGMENT_SIZE_AUTO_MIN: u64 = 4 * 1024 * 1024;
 /// Minimum segment size, in bytes. Only tests use segments this small.
 pub const SEGMENT_SIZE_MIN: u64 = 2 * BLOCK_SIZE as u64;
 /// Maximum segment size, in bytes.
-pub const SEGMENT_SIZE_MAX: u64 = 1024 * 1024 * 1024;
+pub(crate) const SEGMENT_SIZE_MAX: u64 = 1024 * 1024 * 1024;
 /// Maximum length of a node name, in bytes.
 pub const NAME_SIZE_MAX: usize = 64;
 /// Size of one recovery read, in bytes. Any chunk fits into it.

@@ -301,7 +301,7 @@ impl Engine {
     }
 
     /// Appends a record to the cold stream. Recovery does not replay it, so it can be found only by
-    /// its location. It is durable once `cold_durable` reaches the returned number.
+    /// its location. Also returns the new value of `cold_appended`.
     ///
     /// # Errors
     /// The same as `append`.
@@ -367,12 +367,6 @@ impl Engine {
     /// Returns the sequence up to which the main stream is durable.
     pub fn durable(&self) -> Sequence {
         Sequence(self.log.durable)
-    }
-
-    /// Returns the number of durable records appended to the cold stream since the engine was
-    /// opened.
-    pub fn cold_durable(&self) -> u64 {
-        self.cold.durable
     }
 
     /// Returns the number of records appended to the cold stream since the engine was opened.

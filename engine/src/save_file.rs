@@ -33,7 +33,7 @@ use crate::limits::{SEAL_TAG_SIZE, VALUE_SIZE_MAX};
 mod tests;
 
 /// Maximum size of a block's content, in bytes.
-pub const BLOCK_SIZE_MAX: usize = 4 * VALUE_SIZE_MAX;
+pub(crate) const BLOCK_SIZE_MAX: usize = 4 * VALUE_SIZE_MAX;
 
 /// After a block that compression has shrunk by less than a quarter, this many are stored as they are.
 const UNCOMPRESSED_COUNT: u32 = 15;

@@ -24,7 +24,8 @@ use self::arena::{Arena, Effort, QUEUES, SLACK_BYTES};
 use self::chunk_tables::ChunkTables;
 pub use self::lookup::Lookup;
 
-pub use self::chunk_tables::{ChunkTable, OpenTable, TableEvictionListener};
+pub(crate) use self::chunk_tables::TableEvictionListener;
+pub use self::chunk_tables::{ChunkTable, OpenTable};
 use self::deadlines::Deadlines;
 pub use self::deadlines::Due;
 use self::disk_eviction::DiskEviction;
@@ -169,10 +170,10 @@ pub struct Evicted<'a> {
 
 /// A callback for evicted keys. It runs in the middle of a store operation and must not access the
 /// store.
-pub type EvictionListener = Box<dyn FnMut(&Evicted<'_>)>;
+pub(crate) type EvictionListener = Box<dyn FnMut(&Evicted<'_>)>;
 
 /// An `EvictionListener` that also gets the value's type.
-pub type TypedEvictionListener = Box<dyn FnMut(&Evicted<'_>, ValueType)>;
+pub(crate) type TypedEvictionListener = Box<dyn FnMut(&Evicted<'_>, ValueType)>;
 
 /// Why the store has removed a key on its own.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -317,7 +318,7 @@ impl Store {
     }
 
     /// Like `set_eviction_listener`, for values of any type.
-    pub fn set_typed_eviction_listener(&mut self, mut listener: TypedEvictionListener) {
+    pub(crate) fn set_typed_eviction_listener(&mut self, mut listener: TypedEvictionListener) {
         self.listener = Some(Box::new(move |evicted, value_type, _| listener(evicted, value_type)));
     }
 

@@ -4,7 +4,7 @@ lasts: 30s
 clients: 1
 think: 50ms
 objects: [register]
-knobs: { shard_count: 1, client_timeout: 4s, request_timeout: 200ms, pipelines: true, rewrites: true, disk_slowness: 40, link: { latency_us: 5000 } }
+knobs: { shard_count: 1, client_timeout: 4s, request_timeout: 200ms, pipelines: true, disk_slowness: 40, link: { latency_us: 5000 } }
 faults:
   - at: 1s..1500ms
     times: 28

@@ -16,13 +16,13 @@ pub(crate) mod full_device;
 pub(crate) mod gossip;
 pub mod history;
 pub mod history_text;
-pub mod invariants;
+pub(crate) mod invariants;
 #[cfg(any(madsim, test))]
 pub(crate) mod last_writer;
 #[cfg(any(madsim, test))]
 mod leader_views;
 pub mod linearizability;
-pub mod log_reader;
+pub(crate) mod log_reader;
 #[cfg(madsim)]
 pub(crate) mod memory_pool;
 #[cfg(any(madsim, test))]
@@ -34,8 +34,6 @@ pub(crate) mod monitor;
 pub(crate) mod nonces;
 #[cfg(madsim)]
 pub(crate) mod one_failure;
-pub mod pipeline;
-pub mod range_scan;
 #[cfg(madsim)]
 pub(crate) mod replicas;
 #[cfg(madsim)]

@@ -8,7 +8,7 @@ pub mod buggify;
 mod chains;
 pub mod disk;
 pub mod fault;
-pub mod fault_windows;
+pub(crate) mod fault_windows;
 #[cfg(madsim)]
 pub(crate) mod hosts;
 #[cfg(madsim)]

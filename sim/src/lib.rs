@@ -12,6 +12,10 @@
 //!
 //! `simulation` and the modules that use its state need `--cfg madsim`. Everything else is plain
 //! code that is tested in an ordinary build.
+#![cfg_attr(
+    not(madsim),
+    expect(dead_code, reason = "the simulation is the only user; its own build reports dead code")
+)]
 
 pub mod checkers;
 pub mod environment;

@@ -46,7 +46,7 @@ impl Random {
     }
 
     /// Returns true with a probability of `ppm` parts per million.
-    pub fn chance_ppm(&mut self, ppm: u32) -> bool {
+    pub(crate) fn chance_ppm(&mut self, ppm: u32) -> bool {
         self.below(1_000_000) < u64::from(ppm)
     }
 
@@ -96,7 +96,7 @@ impl Random {
 /// A stream that is reseeded for every slice of virtual time, so that the values drawn in one slice
 /// do not depend on how many were drawn earlier.
 #[derive(Debug)]
-pub struct Moments {
+pub(crate) struct Moments {
     random: Random,
     slice: u64,
     stream: Random,
@@ -107,12 +107,12 @@ impl Moments {
     const SLICE_BITS: u32 = 6;
 
     /// Derives the per-slice streams from `random`.
-    pub fn new(random: Random) -> Moments {
+    pub(crate) fn new(random: Random) -> Moments {
         Moments { stream: random.clone(), random, slice: 0 }
     }
 
     /// Returns the stream of the slice that contains `now_us`.
-    pub fn at(&mut self, now_us: u64) -> &mut Random {
+    pub(crate) fn at(&mut self, now_us: u64) -> &mut Random {
         let slice = now_us >> Moments::SLICE_BITS;
         if self.slice != slice {
             self.slice = slice;

@@ -49,7 +49,7 @@ pub const NAME_SIZE_MAX: usize = 64;
 /// Maximum number of voters of a shard.
 pub const VOTER_COUNT_MAX: usize = 9;
 /// Maximum number of built-in keyspaces. All others are in the `catalog`.
-pub const KEYSPACE_COUNT_MAX: usize = 16;
+pub(crate) const KEYSPACE_COUNT_MAX: usize = 16;
 /// The target number of voters per shard, if the cluster has enough nodes.
 pub const VOTER_COUNT_WANTED: usize = 3;
 

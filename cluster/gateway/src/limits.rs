@@ -72,7 +72,7 @@ pub const OUTPUT_SIZE_MIN: usize = 32 * 1024 * 1024;
 /// No larger payload would be decoded.
 const PAYLOAD_SIZE_MAX: usize = 256 * 1024 * 1024;
 /// The default of `Limits::total_max`, in bytes.
-pub const TOTAL_SIZE_DEFAULT: usize = 256 * 1024 * 1024;
+pub(crate) const TOTAL_SIZE_DEFAULT: usize = 256 * 1024 * 1024;
 /// The smallest `Limits::total_max` that holds the largest command and the largest reply, in bytes.
 pub const TOTAL_SIZE_MIN: usize = 64 * 1024 * 1024;
 /// Time for which a client may hold buffers without progress while other clients wait for memory,
@@ -163,7 +163,7 @@ impl Default for Limits {
 impl Limits {
     /// Returns the limit on the buffers of all clients together, in bytes: the sum of the limits
     /// for input, commands in flight and unsent replies.
-    pub fn total_max(&self) -> usize {
+    pub(crate) fn total_max(&self) -> usize {
         self.query_size_total_max.saturating_add(self.replies_total_max())
     }
 

@@ -28,7 +28,7 @@ pub type PendingWatch = Pin<Box<dyn Future<Output = Result<Vec<Watched>, Reply>>
 pub type PendingOperation = Pin<Box<dyn Future<Output = Result<Operated, String>>>>;
 
 /// Resolves to the result of a request about a keyspace.
-pub type PendingResult<T> = Pin<Box<dyn Future<Output = Result<T, RequestError>>>>;
+pub(crate) type PendingResult<T> = Pin<Box<dyn Future<Output = Result<T, RequestError>>>>;
 
 /// Lets the service encode a reply directly, without building a `Reply`.
 #[derive(Debug)]

@@ -9,7 +9,7 @@ use std::pin::Pin;
 use bytes::Bytes;
 use evenkeel_wire::reply::Reply;
 
-pub use self::backup::{initial_shared, is_initial_shared};
+pub use self::backup::is_initial_shared;
 pub use self::items::{ItemCommand, ItemCondition, ItemReply};
 pub use self::keyspaces::*;
 pub use self::liveness::Liveness;

@@ -207,7 +207,8 @@ impl MemoryDisk {
     }
 
     /// Returns the number of completed operations.
-    pub fn completed(&self) -> u64 {
+    #[cfg(test)]
+    pub(crate) fn completed(&self) -> u64 {
         self.0.borrow().completed
     }
 

@@ -28,7 +28,7 @@ struct Queues {
 }
 
 /// A `Disk` backed by a thread pool.
-pub struct PoolDisk {
+pub(crate) struct PoolDisk {
     directory: Arc<Directory>,
     outbox: Arc<Outbox<Completion>>,
     /// `None` only during drop.

@@ -58,7 +58,7 @@ pub(super) fn probe() -> io::Result<IoUring> {
 }
 
 /// A `Disk` backed by io_uring.
-pub struct UringDisk {
+pub(crate) struct UringDisk {
     directory: Arc<Directory>,
     shared: Arc<Shared>,
     reactor: Option<JoinHandle<()>>,

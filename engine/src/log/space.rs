@@ -212,7 +212,7 @@ impl Engine {
     }
 
     /// Returns the sequence of the first record that a restart would replay.
-    pub fn start_sequence(&self) -> Sequence {
+    pub(crate) fn start_sequence(&self) -> Sequence {
         Sequence(self.superblock.start.map_or(1, |start| start.sequence))
     }
 

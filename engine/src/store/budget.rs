@@ -49,7 +49,7 @@ impl Store {
 
     /// Changes the policy. The items stay in their queues, with their usage. If `Eviction::None` has left
     /// the store above its budget, `shrink_step` evicts the excess.
-    pub fn set_eviction(&mut self, eviction: Eviction) {
+    pub(crate) fn set_eviction(&mut self, eviction: Eviction) {
         if eviction != self.eviction {
             self.eviction = eviction;
             self.policy = Policy::of(eviction);

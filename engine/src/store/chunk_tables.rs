@@ -24,7 +24,8 @@ use crate::index::{ItemAddress, Tag};
 const ENTRY_BYTES: u64 = 72;
 
 /// An `EvictionListener` that also gets the value's type and, for a root, its table.
-pub type TableEvictionListener = Box<dyn FnMut(&Evicted<'_>, ValueType, Option<&ChunkTable>)>;
+pub(crate) type TableEvictionListener =
+    Box<dyn FnMut(&Evicted<'_>, ValueType, Option<&ChunkTable>)>;
 
 /// The chunks of one value, by number.
 #[derive(Default)]

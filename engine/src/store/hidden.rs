@@ -76,7 +76,7 @@ impl HiddenKeys {
 
 impl Store {
     /// Returns the number of hidden keys in these slots. `len` and `len_in` include them.
-    pub fn hidden_len(&self, slots: Range<u16>) -> usize {
+    pub(crate) fn hidden_len(&self, slots: Range<u16>) -> usize {
         self.hidden.slots.range(slots).map(|(_, counts)| counts.owners + counts.chunks).sum()
     }
 

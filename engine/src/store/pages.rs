@@ -406,7 +406,7 @@ impl Store {
 
     /// Changes the location of a page of these slots. Returns `false` if they have no page at
     /// `from`.
-    pub fn move_page(&mut self, slots: &Range<u16>, from: Location, to: Location) -> bool {
+    pub(crate) fn move_page(&mut self, slots: &Range<u16>, from: Location, to: Location) -> bool {
         self.segment_usage.move_page(slots, from, to)
     }
 
@@ -419,13 +419,13 @@ impl Store {
     }
 
     /// Returns whether `page` is a current page of these slots.
-    pub fn has_page(&self, slots: &Range<u16>, page: Location) -> bool {
+    pub(crate) fn has_page(&self, slots: &Range<u16>, page: Location) -> bool {
         self.segment_usage.has_page(slots, page)
     }
 
     /// Returns the pages of a partly written base. They will be needed but are not yet counted in
     /// `live`.
-    pub fn draft_pages(&self) -> &[Location] {
+    pub(crate) fn draft_pages(&self) -> &[Location] {
         self.segment_usage.draft.as_ref().map_or(&[], |draft| &draft.pages)
     }
 
@@ -442,7 +442,7 @@ impl Store {
 
     /// Changes a key's value pointer from `from` to `to` after the value was copied. Returns
     /// `false` if the pointer is no longer `from`.
-    pub fn move_value_pointer(
+    pub(crate) fn move_value_pointer(
         &mut self,
         slot: u16,
         key: &[u8],

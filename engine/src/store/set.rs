@@ -39,7 +39,7 @@ impl dyn StoreSet + '_ {
     }
 
     /// Returns the segments that some store refers to.
-    pub fn live_segments(&self) -> BTreeSet<u32> {
+    pub(crate) fn live_segments(&self) -> BTreeSet<u32> {
         let mut segments = BTreeSet::new();
         self.for_each_store(&mut |store| segments.extend(store.live().keys()));
         segments

@@ -185,7 +185,7 @@ impl Store {
     }
 
     /// Returns the bytes used by the ordered index.
-    pub fn ordered_index_bytes(&self) -> u64 {
+    pub(crate) fn ordered_index_bytes(&self) -> u64 {
         self.ordered_index.as_ref().map_or(0, OrderedIndex::bytes)
     }
 

@@ -14,7 +14,7 @@ pub struct HybridClock {
 
 impl Timestamp {
     /// Returns the first timestamp of a millisecond.
-    pub fn from_ms(ms: u64) -> Timestamp {
+    pub(crate) fn from_ms(ms: u64) -> Timestamp {
         Timestamp(ms.saturating_mul(1 << COUNTER_BITS))
     }
 

@@ -19,7 +19,6 @@ use tonic::body::Body;
 #[derive(Debug, Clone)]
 pub struct Channel {
     sender: SendRequest<Body>,
-    scheme: Scheme,
     authority: Authority,
     authorization: Option<HeaderValue>,
 }
@@ -36,7 +35,7 @@ impl Channel {
             handshake(Executor, TokioIo::new(stream)).await.map_err(io::Error::other)?;
         // If the connection fails, its calls report the error.
         spawn(connection);
-        Ok(Channel { sender, scheme: Scheme::HTTP, authority, authorization: None })
+        Ok(Channel { sender, authority, authorization: None })
     }
 
     /// Sends an API key or a JWT with every call.
@@ -45,11 +44,6 @@ impl Channel {
             .map_err(|_| invalid("the token contains a control character"))?;
         value.set_sensitive(true);
         Ok(Channel { authorization: Some(value), ..self })
-    }
-
-    /// Uses the scheme `https` in requests. Call it if the stream has TLS.
-    pub fn with_https(self) -> Channel {
-        Channel { scheme: Scheme::HTTPS, ..self }
     }
 
     /// Returns whether the connection has ended, so that every further call would fail.
@@ -69,7 +63,7 @@ impl tower_service::Service<Request<Body>> for Channel {
 
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
         let mut parts = std::mem::take(request.uri_mut()).into_parts();
-        (parts.scheme, parts.authority) = (Some(self.scheme.clone()), Some(self.authority.clone()));
+        (parts.scheme, parts.authority) = (Some(Scheme::HTTP), Some(self.authority.clone()));
         parts.path_and_query.get_or_insert_with(|| http::uri::PathAndQuery::from_static("/"));
         *request.uri_mut() = Uri::from_parts(parts).expect("all three parts are set");
         if let Some(value) = &self.authorization {

@@ -44,7 +44,7 @@ mod siblings;
 mod write;
 
 pub use entries::{ENTRY_OVERHEAD, Entries, Entry, PartBuilder, part};
-pub use manifest::{FileReader, Keyspace, MANIFEST_VERSION, Manifest};
+pub use manifest::{FileReader, Keyspace, Manifest};
 pub use read::{Damage, Fault, Frame, Reader};
 pub use siblings::{SIBLINGS_SIZE_MAX, Sibling};
 pub use write::{Progress, Writer};
@@ -59,7 +59,7 @@ pub const PART_SIZE: usize = 128 * 1024;
 /// Maximum number of shards in a backup.
 pub const SHARD_COUNT_MAX: u32 = 16_384;
 /// Maximum size of `Header::software`, in bytes.
-pub const SOFTWARE_SIZE_MAX: usize = 256;
+pub(crate) const SOFTWARE_SIZE_MAX: usize = 256;
 /// The format version of every frame, except for a part that needs a newer one.
 pub const VERSION: u8 = 1;
 

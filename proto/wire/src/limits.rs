@@ -24,7 +24,7 @@ pub const PATTERN_SIZE_MAX: usize = 1024;
 pub const KEY_RANGE_COUNT_MAX: usize = 10_000;
 
 /// Default `COUNT` of `KEYRANGE`.
-pub const KEY_RANGE_COUNT_DEFAULT: usize = 1_000;
+pub(crate) const KEY_RANGE_COUNT_DEFAULT: usize = 1_000;
 
 /// Maximum size of a whole command, in bytes.
 pub const COMMAND_SIZE_MAX: usize = 12 * 1024 * 1024;
@@ -33,13 +33,13 @@ pub const COMMAND_SIZE_MAX: usize = 12 * 1024 * 1024;
 pub const SLOT_COUNT: u16 = 16_384;
 
 /// Number of arguments that are stored without a heap allocation.
-pub const ARGUMENT_COUNT_INLINE: usize = 16;
+pub(crate) const ARGUMENT_COUNT_INLINE: usize = 16;
 
 /// Maximum nesting depth of a reply. The reply to `COMMAND` is five levels deep.
 pub const REPLY_DEPTH_MAX: usize = 16;
 
 /// Maximum number of values in a reply, counted over all nesting levels.
-pub const REPLY_VALUE_COUNT_MAX: usize = 4 * 1024 * 1024;
+pub(crate) const REPLY_VALUE_COUNT_MAX: usize = 4 * 1024 * 1024;
 
 /// Maximum size of a peer frame, excluding its header, in bytes.
 pub const FRAME_BODY_SIZE_MAX: usize = 16 * 1024 * 1024;

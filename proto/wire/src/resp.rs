@@ -46,14 +46,6 @@ impl Limits {
         inline_size_max: limits::INLINE_SIZE_MAX,
         command_size_max: limits::COMMAND_SIZE_MAX,
     };
-
-    /// Limits for clients that have not authenticated. They allow `HELLO` with all its options.
-    pub const UNAUTHENTICATED: Limits = Limits {
-        argument_count_max: 10,
-        bulk_size_max: 16 * 1024,
-        inline_size_max: limits::INLINE_SIZE_MAX,
-        command_size_max: 256 * 1024,
-    };
 }
 
 impl Default for Limits {

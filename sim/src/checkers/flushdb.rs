@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 
 /// Records every mark and every `FLUSHDB` that was sent.
 #[derive(Debug, Default)]
-pub struct FlushChecker {
+pub(crate) struct FlushChecker {
     marks: Vec<Mark>,
     flushes: Vec<Flush>,
 }
@@ -33,7 +33,7 @@ struct Flush {
 
 /// The outcome of a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum WriteStatus {
+pub(crate) enum WriteStatus {
     /// In flight or unknown: it may take effect at any time.
     Open,
     /// It had taken effect by this time.
@@ -54,7 +54,7 @@ struct ReadBounds {
 
 impl FlushChecker {
     /// Records that a mark is about to be sent, and returns its number.
-    pub fn mark(&mut self, key: usize, now_ns: u64) -> usize {
+    pub(crate) fn mark(&mut self, key: usize, now_ns: u64) -> usize {
         self.marks.push(Mark { key, sent_ns: now_ns, status: WriteStatus::Open });
         self.marks.len() - 1
     }
@@ -63,7 +63,7 @@ impl FlushChecker {
     ///
     /// # Errors
     /// The write was refused, but a read has seen the mark.
-    pub fn marked(&mut self, number: usize, status: WriteStatus) -> Result<(), String> {
+    pub(crate) fn marked(&mut self, number: usize, status: WriteStatus) -> Result<(), String> {
         match (&mut self.marks[number].status, status) {
             (open @ WriteStatus::Open, _) => *open = status,
             (_, WriteStatus::Refused) => {
@@ -75,13 +75,13 @@ impl FlushChecker {
     }
 
     /// Records that a `FLUSHDB` is about to be sent, and returns its number.
-    pub fn flush(&mut self, now_ns: u64) -> usize {
+    pub(crate) fn flush(&mut self, now_ns: u64) -> usize {
         self.flushes.push(Flush { began_ns: now_ns, status: WriteStatus::Open });
         self.flushes.len() - 1
     }
 
     /// Records the reply to a `FLUSHDB`.
-    pub fn flushed(&mut self, number: usize, status: WriteStatus) {
+    pub(crate) fn flushed(&mut self, number: usize, status: WriteStatus) {
         self.flushes[number].status = status;
     }
 
@@ -89,7 +89,7 @@ impl FlushChecker {
     ///
     /// # Errors
     /// A mark is unknown, duplicated, unexpectedly present or missing.
-    pub fn check_marks(
+    pub(crate) fn check_marks(
         &mut self,
         key: usize,
         found: &[usize],
@@ -125,7 +125,12 @@ impl FlushChecker {
     ///
     /// # Errors
     /// The key is listed but cannot exist, or must exist but is not listed.
-    pub fn check_listed(&self, key: usize, is_listed: bool, asked_ns: u64) -> Result<(), String> {
+    pub(crate) fn check_listed(
+        &self,
+        key: usize,
+        is_listed: bool,
+        asked_ns: u64,
+    ) -> Result<(), String> {
         let bounds = self.bounds(asked_ns);
         match is_listed {
             true if self.marks_of(key).all(|(_, mark)| bounds.excludes(mark)) => {

@@ -131,11 +131,11 @@ impl Entry {
 
 /// A number of operations that few runs exceed. Reserved capacity costs nothing until it is used,
 /// whereas growing copies all entries.
-pub const OPERATION_COUNT_USUAL: usize = 1 << 15;
+pub(crate) const OPERATION_COUNT_USUAL: usize = 1 << 15;
 
 impl History {
     /// Creates a history with capacity for a typical run.
-    pub fn with_usual_capacity() -> History {
+    pub(crate) fn with_usual_capacity() -> History {
         History { entries: Vec::with_capacity(OPERATION_COUNT_USUAL), ..History::default() }
     }
 
@@ -169,14 +169,14 @@ impl History {
 
     /// Allows this read to return state that is up to `staleness` old, but not older than what its
     /// connection has seen.
-    pub fn allow_stale(&mut self, id: EntryId, staleness: Duration) {
+    pub(crate) fn allow_stale(&mut self, id: EntryId, staleness: Duration) {
         let entry = &mut self.entries[id.0];
         entry.staleness_ns = staleness.as_nanos() as u64;
         entry.reason = Some(format!("may be {staleness:?} stale"));
     }
 
     /// Returns a logical time after all recorded events and before all future ones.
-    pub fn logical_time(&mut self) -> LogicalTime {
+    pub(crate) fn logical_time(&mut self) -> LogicalTime {
         self.logical_time += 1;
         LogicalTime(self.logical_time)
     }
@@ -188,7 +188,7 @@ impl History {
     }
 
     /// Records the outcome of an operation that had already taken effect at `logical_time`.
-    pub fn end_as_of(
+    pub(crate) fn end_as_of(
         &mut self,
         now_ns: u64,
         id: EntryId,
@@ -228,7 +228,7 @@ impl History {
     }
 
     /// Marks all later operations as final reads, which belong to the check phase.
-    pub fn begin_final_reads(&mut self) {
+    pub(crate) fn begin_final_reads(&mut self) {
         self.in_final_reads = true;
     }
 
@@ -243,7 +243,7 @@ impl History {
     }
 
     /// Number of operations answered to one client.
-    pub fn answered_by(&self, client: u32) -> u64 {
+    pub(crate) fn answered_by(&self, client: u32) -> u64 {
         let is_answer =
             |entry: &&Entry| entry.operation.client == client && entry.operation.returned.is_some();
         self.entries.iter().filter(is_answer).count() as u64
@@ -251,7 +251,7 @@ impl History {
 
     /// Returns the length and start of the longest period without any reply, between the first
     /// reply and `until_ns`. Returns `None` if nothing was ever answered.
-    pub fn longest_silence(&self, until_ns: u64) -> Option<(Duration, Duration)> {
+    pub(crate) fn longest_silence(&self, until_ns: u64) -> Option<(Duration, Duration)> {
         let is_answer = |entry: &&Entry| entry.operation.returned.is_some() && !entry.is_final;
         let answers = self.entries.iter().filter(is_answer);
         let mut moments: Vec<u64> = answers.filter_map(|entry| entry.ended_ns).collect();
@@ -270,12 +270,12 @@ impl History {
 
     /// Number of operations on one object that ended with unknown outcome. Each may or may not have
     /// taken effect, in any order, so many of them make the check very slow.
-    pub fn unknown_count(&self, object: usize) -> u64 {
+    pub(crate) fn unknown_count(&self, object: usize) -> u64 {
         self.unknown_count.get(&object).copied().unwrap_or(0)
     }
 
     /// Falsifies the last answer that contains a value. Used by the canary bug.
-    pub fn falsify(&mut self) {
+    pub(crate) fn falsify(&mut self) {
         let answers =
             self.entries.iter_mut().rev().filter_map(|entry| entry.operation.output.as_mut());
         for answer in answers.flatten() {
@@ -390,7 +390,7 @@ impl History {
     }
 
     /// Formats the last `count` entries for a failure report.
-    pub fn tail(&self, count: usize) -> Vec<String> {
+    pub(crate) fn tail(&self, count: usize) -> Vec<String> {
         let skipped = self.entries.len().saturating_sub(count);
         self.entries[skipped..].iter().map(describe).collect()
     }

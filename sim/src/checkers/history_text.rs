@@ -176,7 +176,7 @@ fn joined(parts: impl Iterator<Item = String>) -> String {
 }
 
 /// Formats one action.
-pub fn print_step(step: &Step) -> String {
+pub(crate) fn print_step(step: &Step) -> String {
     let mut text = String::new();
     push_step(&mut text, step);
     text
@@ -199,7 +199,7 @@ pub(crate) fn push_step(text: &mut String, (key, action): &Step) {
 }
 
 /// Formats one answer.
-pub fn print_answer(answer: &Answer) -> String {
+pub(crate) fn print_answer(answer: &Answer) -> String {
     let mut text = String::new();
     push_answer(&mut text, answer);
     text

@@ -20,7 +20,7 @@ mod tests;
 
 /// A violated invariant.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct InvariantViolation {
+pub(crate) struct InvariantViolation {
     /// The invariant's hyphenated name.
     pub invariant: &'static str,
     /// A description of the violation.
@@ -29,7 +29,7 @@ pub struct InvariantViolation {
 
 /// The checker's state, built only from observations.
 #[derive(Debug, Default)]
-pub struct Invariants {
+pub(crate) struct Invariants {
     shards: BTreeMap<u32, Shard>,
     /// Incarnations that another member has recorded. Their promises and acks may have counted
     /// towards a quorum.
@@ -134,7 +134,7 @@ impl Invariants {
     ///
     /// # Errors
     /// The observation violates an invariant. The checker's state is meaningless afterwards.
-    pub fn note(
+    pub(crate) fn note(
         &mut self,
         node: NodeIndex,
         observation: &Observation,
@@ -199,7 +199,7 @@ impl Invariants {
     }
 
     /// Records a shard's initial voters. Does nothing if any voters are already known.
-    pub fn set_initial_voters(&mut self, shard: u32, voters: Configuration) {
+    pub(crate) fn set_initial_voters(&mut self, shard: u32, voters: Configuration) {
         let shard = self.shards.entry(shard).or_default();
         if shard.configurations.is_empty() {
             shard.configurations.insert(LogIndex(0), voters);
@@ -209,61 +209,64 @@ impl Invariants {
     /// Records that a node's disk was wiped. An incarnation that no member has recorded may restart
     /// under the same identity, because it cannot have counted towards a quorum. Other incarnations
     /// may not.
-    pub fn wiped(&mut self, node: NodeIndex) {
+    pub(crate) fn wiped(&mut self, node: NodeIndex) {
         let replicas = self.shards.values_mut().flat_map(|shard| shard.replicas.values_mut());
         replicas.filter(|replica| replica.node == node).for_each(|replica| replica.is_wiped = true);
     }
 
     /// Returns true if nothing depends on what a stopped node has promised or accepted since the
     /// log indexes in `since` were committed.
-    pub fn is_safe_to_lose(&self, node: NodeIndex, since: &BTreeMap<u32, LogIndex>) -> bool {
+    pub(crate) fn is_safe_to_lose(&self, node: NodeIndex, since: &BTreeMap<u32, LogIndex>) -> bool {
         let since = |number| since.get(number).copied().unwrap_or_default();
         self.shards.iter().all(|(number, shard)| shard.is_safe_to_lose(node, since(number)))
     }
 
     /// Allows a node to restart with any subset of its data, without knowing of the loss.
-    pub fn release(&mut self, node: NodeIndex) {
+    pub(crate) fn release(&mut self, node: NodeIndex) {
         self.shards.values_mut().for_each(|shard| shard.release(node));
     }
 
     /// Returns the node whose disk holds this incarnation, unless the disk was wiped.
-    pub fn node_of(&self, incarnation: ReplicaId) -> Option<NodeIndex> {
+    pub(crate) fn node_of(&self, incarnation: ReplicaId) -> Option<NodeIndex> {
         let replica = self.shards.values().find_map(|shard| shard.replicas.get(&incarnation))?;
         (!replica.is_wiped).then_some(replica.node)
     }
 
     /// Number of snapshots that a node has installed, over all shards.
-    pub fn installs(&self, node: NodeIndex) -> u64 {
+    pub(crate) fn installs(&self, node: NodeIndex) -> u64 {
         let replicas = self.shards.values().flat_map(|shard| shard.replicas.values());
         replicas.filter(|replica| replica.node == node).map(|replica| replica.installs).sum()
     }
 
     /// Number of observations so far.
-    pub fn observations(&self) -> u64 {
+    pub(crate) fn observations(&self) -> u64 {
         self.observations
     }
 
     /// Returns the leader of a shard's highest ballot.
-    pub fn leader(&self, shard: u32) -> Option<NodeIndex> {
+    pub(crate) fn leader(&self, shard: u32) -> Option<NodeIndex> {
         let shard = self.shards.get(&shard)?;
         let (_, (replica, _)) = shard.leaders.last_key_value()?;
         shard.replicas.get(replica).map(|replica| replica.node)
     }
 
     /// Returns the highest log index of a shard that any replica knows to be committed.
-    pub fn committed(&self, shard: u32) -> LogIndex {
+    pub(crate) fn committed(&self, shard: u32) -> LogIndex {
         let shard = self.shards.get(&shard);
         shard.and_then(|shard| shard.committed.last().map(LogIndex)).unwrap_or_default()
     }
 
     /// Returns `committed` for every shard.
-    pub fn committed_by_shard(&self) -> BTreeMap<u32, LogIndex> {
+    pub(crate) fn committed_by_shard(&self) -> BTreeMap<u32, LogIndex> {
         self.shards.keys().map(|&shard| (shard, self.committed(shard))).collect()
     }
 
     /// Returns the nodes that are voters of some shard and have not applied up to its index in
     /// `committed`.
-    pub fn lagging_voters(&self, committed: &BTreeMap<u32, LogIndex>) -> BTreeSet<NodeIndex> {
+    pub(crate) fn lagging_voters(
+        &self,
+        committed: &BTreeMap<u32, LogIndex>,
+    ) -> BTreeSet<NodeIndex> {
         let of_shard = |(number, committed): (&u32, &LogIndex)| {
             let shard = self.shards.get(number)?;
             let (_, voters) = shard.configurations.last_key_value()?;
@@ -275,7 +278,7 @@ impl Invariants {
     }
 
     /// Returns the latest known voters of a shard.
-    pub fn voters(&self, shard: u32) -> Vec<NodeIndex> {
+    pub(crate) fn voters(&self, shard: u32) -> Vec<NodeIndex> {
         let Some(shard) = self.shards.get(&shard) else { return Vec::new() };
         let last = shard.configurations.last_key_value();
         let voters = last.map(|(_, last)| last.voters.iter()).into_iter().flatten();
@@ -286,7 +289,7 @@ impl Invariants {
     ///
     /// # Errors
     /// The voters differ, or the leader is not one of them.
-    pub fn settled(&self, number: u32, wanted: &Configuration) -> Result<(), String> {
+    pub(crate) fn settled(&self, number: u32, wanted: &Configuration) -> Result<(), String> {
         let shard = self.shards.get(&number).ok_or("the shard has not been observed")?;
         let last = shard.configurations.last_key_value().map(|(_, last)| last);
         if last != Some(wanted) {
@@ -304,7 +307,7 @@ impl Invariants {
     }
 
     /// Returns each shard's highest ballot and its leader.
-    pub fn leaderships(&self) -> BTreeMap<u32, (NodeIndex, Ballot)> {
+    pub(crate) fn leaderships(&self) -> BTreeMap<u32, (NodeIndex, Ballot)> {
         let of_shard = |(number, shard): (&u32, &Shard)| {
             let (ballot, (replica, _)) = shard.leaders.last_key_value()?;
             Some((*number, (shard.replicas.get(replica)?.node, *ballot)))
@@ -313,25 +316,11 @@ impl Invariants {
     }
 
     /// Number of elections won.
-    pub fn elections(&self) -> u64 {
+    pub(crate) fn elections(&self) -> u64 {
         self.shards.values().map(|shard| shard.leaders.len() as u64).sum()
     }
 
-    /// Sum of the highest applied log index of each shard, as a measure of useful work.
-    pub fn entries_applied(&self) -> u64 {
-        let applied = |shard: &Shard| shard.states.last().unwrap_or(0);
-        self.shards.values().map(applied).sum()
-    }
-
-    /// Checks that all voters of all shards have applied every committed entry.
-    ///
-    /// # Errors
-    /// A voter lags, or a shard's voters are unknown.
-    pub fn converged(&self) -> Result<(), String> {
-        self.shards.keys().try_for_each(|number| self.has_converged(*number))
-    }
-
-    /// Like `converged`, for one shard.
+    /// Checks that all voters of a shard are known, and have applied every committed entry.
     pub(crate) fn has_converged(&self, number: u32) -> Result<(), String> {
         let name = ShardName(number);
         let shard = self.shards.get(&number);
@@ -354,7 +343,7 @@ impl Invariants {
     }
 
     /// Formats the state of all replicas as a table with a header line.
-    pub fn table(&self) -> Vec<String> {
+    pub(crate) fn table(&self) -> Vec<String> {
         self.table_of(|_| true)
     }
 

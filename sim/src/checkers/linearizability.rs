@@ -113,7 +113,7 @@ pub enum Verdict<I, O> {
 }
 
 /// Step limit of the search. It takes a few seconds and is far above what simulated histories need.
-pub const STEPS_MAX: u64 = 20_000_000;
+pub(crate) const STEPS_MAX: u64 = 20_000_000;
 
 /// The result of a search.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

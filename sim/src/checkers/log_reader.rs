@@ -31,7 +31,7 @@ const RECORD_ENCRYPTED: u8 = 128;
 
 /// The records that replay would see.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Log {
+pub(crate) struct Log {
     /// All records from the replay start on, in order.
     pub records: Vec<Record>,
     /// Sequence number of the last record, or of the last one before the replay start if there is
@@ -41,7 +41,7 @@ pub struct Log {
 
 /// One record of the log's main sequence.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Record {
+pub(crate) struct Record {
     /// 1 entry, 2 state, 3 item.
     pub kind: u8,
     /// The stream that it belongs to.
@@ -54,7 +54,7 @@ pub struct Record {
 
 /// A way in which the files violate the documented format.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Error {
+pub(crate) enum Error {
     #[error("neither copy of the superblock is valid")]
     Superblock,
     #[error("format {0} is unknown")]
@@ -72,7 +72,7 @@ pub enum Error {
 ///
 /// # Errors
 /// See `Error`. A torn tail is not an error.
-pub fn read(files: &BTreeMap<Area, Vec<u8>>) -> Result<Log, Error> {
+pub(crate) fn read(files: &BTreeMap<Area, Vec<u8>>) -> Result<Log, Error> {
     let superblock = Superblock::newest(files.get(&Area::Super).ok_or(Error::Superblock)?)?;
     let chunks = find_chunks(files, &superblock);
     let writers = || chunks.iter().map(|chunk| &chunk.writer).chain([&superblock.writer]);

@@ -140,7 +140,8 @@ impl Client {
 }
 
 /// Changes one answer in a history. The result may still be linearizable.
-pub fn falsify(random: &mut Random, history: &mut [KeysOperation]) {
+#[cfg(test)]
+pub(crate) fn falsify(random: &mut Random, history: &mut [KeysOperation]) {
     let values: Vec<Option<Value>> = history
         .iter()
         .flat_map(|operation| operation.output.iter().flatten())

@@ -10,7 +10,7 @@ use evenkeel_node::config::NODE_COUNT_MAX;
 use evenkeel_runtime::simulated;
 use evenkeel_sim::environment::buggify;
 use evenkeel_sim::reports::coverage::Kind;
-use evenkeel_sim::reports::repro::{DecisionRecord, Repro};
+use evenkeel_sim::reports::repro::Repro;
 use evenkeel_sim::scenarios::file::{self, ScenarioFile};
 use evenkeel_sim::scenarios::filter::{self, PlanFilter};
 use evenkeel_sim::scenarios::plan::{Plan, Replication, Scenario, plan, small};
@@ -377,9 +377,6 @@ fn replayed(options: &Options) -> Result<Job, String> {
     let text = fs::read_to_string(path).map_err(|error| format!("{path}: {error}"))?;
     let mut repro = Repro::parse(&text).map_err(|error| format!("{path}: {error}"))?;
     repro.planted.take_if(|_| options.is_healthy);
-    if repro.requests.take_if(|all| all.iter().any(DecisionRecord::is_outdated)).is_some() {
-        println!("{path} has requests of a workload that was replaced, so the clients draw theirs");
-    }
     Ok(Job {
         repro,
         run_options: options.run_options(),

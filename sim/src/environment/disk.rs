@@ -22,7 +22,7 @@ use evenkeel_core::ascending::Ascending;
 use evenkeel_engine::disk::{Area, BLOCK_SIZE, Buffer, Completion, Disk, Operation, Ticket};
 use evenkeel_runtime::clock;
 
-pub use self::faults::DiskFaults;
+pub(crate) use self::faults::DiskFaults;
 use self::image::{Block, Change, ChangeId, DiskImage, PowerLossStats, Rot, Tearing};
 use crate::random::{Moments, Random};
 use crate::reports::coverage::Kind;
@@ -46,7 +46,7 @@ pub type Listener = Box<dyn FnMut(&'static str, Option<Area>, bool, Duration)>;
 
 /// A simulated storage device. Clones refer to the same device.
 #[derive(Clone)]
-pub struct Drive(Rc<RefCell<State>>);
+pub(crate) struct Drive(Rc<RefCell<State>>);
 
 struct State {
     image: DiskImage,
@@ -80,7 +80,7 @@ struct State {
 
 impl Drive {
     /// Creates an empty drive with its own random streams.
-    pub fn new(random: &Random) -> Drive {
+    pub(crate) fn new(random: &Random) -> Drive {
         Drive(Rc::new(RefCell::new(State {
             image: DiskImage::new(),
             written: BTreeMap::new(),
@@ -101,7 +101,7 @@ impl Drive {
     }
 
     /// Like `new`, for a drive that holds no log and may overwrite any position.
-    pub fn without_overwrite_check(random: &Random) -> Drive {
+    pub(crate) fn without_overwrite_check(random: &Random) -> Drive {
         let drive = Drive::new(random);
         drive.0.borrow_mut().allows_overwrite = true;
         drive
@@ -117,7 +117,7 @@ impl Drive {
     }
 
     /// Opens the drive for one node start and disconnects any earlier `SimDisk`.
-    pub fn open(&self) -> SimDisk {
+    pub(crate) fn open(&self) -> SimDisk {
         let mut state = self.0.borrow_mut();
         state.incarnation += 1;
         state.waker = Waker::noop().clone();
@@ -128,29 +128,29 @@ impl Drive {
     }
 
     /// Records that the node has finished recovery and can tolerate reads that return wrong data.
-    pub fn mark_serving(&self) {
+    pub(crate) fn mark_serving(&self) {
         self.0.borrow_mut().is_serving = true;
     }
 
     /// Number of completed creates, reads, writes and flushes.
-    pub fn operation_count(&self) -> u64 {
+    pub(crate) fn operation_count(&self) -> u64 {
         let counts = self.counts();
         ["create", "read", "write", "flush"].iter().filter_map(|what| counts.get(what)).sum()
     }
 
     /// Number of completed creates and writes.
-    pub fn write_count(&self) -> u64 {
+    pub(crate) fn write_count(&self) -> u64 {
         let counts = self.counts();
         ["create", "write"].iter().filter_map(|what| counts.get(what)).sum()
     }
 
     /// Number of failed reads.
-    pub fn read_errors(&self) -> u64 {
+    pub(crate) fn read_errors(&self) -> u64 {
         self.0.borrow().triggered.get(&Kind::ReadError).copied().unwrap_or_default()
     }
 
     /// Returns true if no read has failed or returned wrong data, and no flushed data was lost.
-    pub fn is_fault_free(&self) -> bool {
+    pub(crate) fn is_fault_free(&self) -> bool {
         let wrong = [
             Kind::ReadError,
             Kind::ReadFlip,
@@ -166,12 +166,12 @@ impl Drive {
     }
 
     /// Returns how often each kind of fault took effect.
-    pub fn triggered(&self) -> BTreeMap<Kind, u64> {
+    pub(crate) fn triggered(&self) -> BTreeMap<Kind, u64> {
         self.0.borrow().triggered.clone()
     }
 
     /// Simulates a power loss. Call it before the node's tasks are dropped.
-    pub fn power_cut(&self, tearing: Tearing) -> PowerLossStats {
+    pub(crate) fn power_cut(&self, tearing: Tearing) -> PowerLossStats {
         let mut state = self.0.borrow_mut();
         let state = &mut *state;
         state.incarnation += 1;
@@ -184,7 +184,7 @@ impl Drive {
     }
 
     /// Replaces the drive with an empty one.
-    pub fn wipe(&self) {
+    pub(crate) fn wipe(&self) {
         let mut state = self.0.borrow_mut();
         state.incarnation += 1;
         (state.image, state.ignores_flushes) = (DiskImage::new(), false);
@@ -192,7 +192,7 @@ impl Drive {
     }
 
     /// Corrupts data at rest and returns the position; `None` if nothing was corrupted.
-    pub fn rot(&self, rot: Rot) -> Option<(Area, u64)> {
+    pub(crate) fn rot(&self, rot: Rot) -> Option<(Area, u64)> {
         let mut state = self.0.borrow_mut();
         let state = &mut *state;
         let place = state.image.rot(rot, &mut state.fault_random);
@@ -202,7 +202,7 @@ impl Drive {
 
     /// Sets the fault profile. If that reduces the stall or the slowdown, in-flight operations
     /// complete at once.
-    pub fn set_faults(&self, faults: DiskFaults) {
+    pub(crate) fn set_faults(&self, faults: DiskFaults) {
         let mut state = self.0.borrow_mut();
         let heals = faults.stall < state.faults.stall || faults.slowness < state.faults.slowness;
         state.faults = faults;
@@ -213,12 +213,12 @@ impl Drive {
     }
 
     /// Returns the current fault profile.
-    pub fn faults(&self) -> DiskFaults {
+    pub(crate) fn faults(&self) -> DiskFaults {
         self.0.borrow().faults.clone()
     }
 
     /// Returns the operation counts.
-    pub fn counts(&self) -> Counts {
+    pub(crate) fn counts(&self) -> Counts {
         let mut counts = Counts::new();
         for &(what, count) in &self.0.borrow().counts {
             *counts.entry(what).or_default() += count;
@@ -227,17 +227,17 @@ impl Drive {
     }
 
     /// Sets the completion listener.
-    pub fn listen(&self, listener: Listener) {
+    pub(crate) fn listen(&self, listener: Listener) {
         self.0.borrow_mut().listener = Some(listener);
     }
 
     /// See `DiskImage::flushed`. Takes no virtual time and records no event.
-    pub fn flushed(&self) -> BTreeMap<Area, Vec<u8>> {
+    pub(crate) fn flushed(&self) -> BTreeMap<Area, Vec<u8>> {
         self.0.borrow().image.flushed()
     }
 
     /// Returns a copy of the disk image.
-    pub fn image(&self) -> DiskImage {
+    pub(crate) fn image(&self) -> DiskImage {
         self.0.borrow().image.clone()
     }
 }
@@ -442,7 +442,7 @@ impl State {
 }
 
 /// A stall of this length or more counts as a hung disk.
-pub const HUNG: Duration = Duration::from_secs(3_600);
+pub(crate) const HUNG: Duration = Duration::from_secs(3_600);
 
 impl Rot {
     /// Returns the coverage kind of this corruption.
@@ -492,7 +492,7 @@ fn start(state: &mut State, ticket: Ticket, operation: Operation) -> InFlight {
 }
 
 /// A node's handle to its drive, valid from one start until the next power loss.
-pub struct SimDisk {
+pub(crate) struct SimDisk {
     drive: Drive,
     incarnation: u64,
     in_flight: Vec<InFlight>,

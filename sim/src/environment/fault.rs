@@ -14,7 +14,7 @@ use crate::reports::coverage::Kind;
 pub mod script;
 
 /// Index of a node, from 0. Index 0 is displayed as "node-1".
-pub type NodeIndex = usize;
+pub(crate) type NodeIndex = usize;
 
 /// The latency from which a `Fault::SlowLink` is a one-way link.
 pub(crate) const BLOCKED: Duration = Duration::from_secs(3_600);
@@ -80,7 +80,7 @@ pub struct LinkFaults {
 
 impl LinkFaults {
     /// Returns the coverage kinds that this profile adds to the `baseline` profile.
-    pub fn kinds(&self, baseline: &LinkFaults) -> Vec<Kind> {
+    pub(crate) fn kinds(&self, baseline: &LinkFaults) -> Vec<Kind> {
         let candidates = [
             (Kind::Latency, self.latency_us > baseline.latency_us),
             (Kind::Tail, self.tail_ppm > 0 && self.tail_us > 0),
@@ -121,7 +121,7 @@ pub enum PartitionKind {
 
 impl PartitionKind {
     /// Returns the directed links that this partition blocks in a cluster of `count` nodes.
-    pub fn blocked_links(&self, count: usize) -> Vec<(NodeIndex, NodeIndex)> {
+    pub(crate) fn blocked_links(&self, count: usize) -> Vec<(NodeIndex, NodeIndex)> {
         let pairs = (0..count).flat_map(|from| (0..count).map(move |to| (from, to)));
         let is_blocked = |&(from, to): &(usize, usize)| match self {
             _ if from == to => false,
@@ -241,7 +241,7 @@ pub enum Fault {
 impl Fault {
     /// Returns the coverage kinds that this fault injects, given the `baseline` link profile. The
     /// effects of a power loss are counted where it is injected.
-    pub fn kinds(&self, baseline: &LinkFaults) -> Vec<Kind> {
+    pub(crate) fn kinds(&self, baseline: &LinkFaults) -> Vec<Kind> {
         match self {
             Fault::Kill { mode, again, .. } => {
                 let recovery = again.map(|_| Kind::CrashInRecovery);
@@ -322,7 +322,7 @@ impl Fault {
     }
 
     /// Returns the name of the fault's family, for statistics.
-    pub fn family(&self) -> &'static str {
+    pub(crate) fn family(&self) -> &'static str {
         match self {
             Fault::Kill { mode: KillMode::Process, again: None, .. } => "kill",
             Fault::Kill { mode: KillMode::Power(_), again: None, .. } => "power-cut",

@@ -10,7 +10,7 @@ use std::cell::{Cell, RefCell};
 type Change<T> = Box<dyn Fn(&mut T)>;
 
 /// The active faults of one disk or link.
-pub struct FaultWindows<T> {
+pub(crate) struct FaultWindows<T> {
     active: RefCell<Vec<(u64, Change<T>)>>,
     next_number: Cell<u64>,
 }
@@ -23,7 +23,7 @@ impl<T> Default for FaultWindows<T> {
 
 impl<T> FaultWindows<T> {
     /// Begins a fault and returns the number to pass to `end`.
-    pub fn begin(&self, change: impl Fn(&mut T) + 'static) -> u64 {
+    pub(crate) fn begin(&self, change: impl Fn(&mut T) + 'static) -> u64 {
         let number = self.next_number.get();
         self.next_number.set(number + 1);
         self.active.borrow_mut().push((number, Box::new(change)));
@@ -31,17 +31,17 @@ impl<T> FaultWindows<T> {
     }
 
     /// Ends a fault.
-    pub fn end(&self, number: u64) {
+    pub(crate) fn end(&self, number: u64) {
         self.active.borrow_mut().retain(|(active, _)| *active != number);
     }
 
     /// Returns true if no fault is active.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.active.borrow().is_empty()
     }
 
     /// Returns `baseline` with all active faults applied.
-    pub fn apply(&self, mut baseline: T) -> T {
+    pub(crate) fn apply(&self, mut baseline: T) -> T {
         self.active.borrow().iter().for_each(|(_, change)| change(&mut baseline));
         baseline
     }

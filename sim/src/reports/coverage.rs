@@ -160,7 +160,7 @@ impl Coverage {
     }
 
     /// Records that a fault took effect `effects` times.
-    pub fn activate(&mut self, kind: Kind, effects: u64) {
+    pub(crate) fn activate(&mut self, kind: Kind, effects: u64) {
         self.counts.entry(kind).or_default().activated += effects;
     }
 

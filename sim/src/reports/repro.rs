@@ -118,7 +118,7 @@ impl DecisionRecord {
     }
 
     /// Returns the entry with these commands after its step, unless the step shows them already.
-    pub fn with_commands(&self, commands: Option<&str>) -> DecisionRecord {
+    pub(crate) fn with_commands(&self, commands: Option<&str>) -> DecisionRecord {
         let step = self.split_commands().map_or(&*self.steps, |(step, _)| step);
         let steps = match commands.filter(|_| self.is_abbreviated()) {
             Some(commands) => format!("{step}{COMMANDS_MARK}{commands}"),
@@ -135,18 +135,6 @@ impl DecisionRecord {
         let is_literal =
             |it: NamedWorkload| it == NamedWorkload::TypedClients || it.oracle() == "commands";
         !self.steps.is_empty() && NamedWorkload::of(self).is_some_and(|it| !is_literal(it))
-    }
-
-    /// Returns true if the entry is of a workload that the command model has replaced.
-    pub fn is_outdated(&self) -> bool {
-        use NamedWorkload::{Appends, CachedCollections, FieldTtls, Scripts};
-        let is_step = self.steps.starts_with(char::is_lowercase) && !self.steps.contains("model:");
-        !matches!(self.role(), None | Some(Role::CacheClient | Role::FlushClient))
-            || is_step
-                && matches!(
-                    NamedWorkload::of(self),
-                    Some(Appends | CachedCollections | FieldTtls | Scripts)
-                )
     }
 
     /// Returns true if the entry only connects and sends no request.

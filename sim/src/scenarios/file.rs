@@ -78,7 +78,8 @@ pub enum FreeSpaceGuarantee {
 
 impl Guarantees {
     /// Returns the guarantees adjusted for machines that may stall for `stall`.
-    pub fn with_stalls(&self, stall: Duration) -> Guarantees {
+    #[cfg(not(madsim))]
+    pub(crate) fn with_stalls(&self, stall: Duration) -> Guarantees {
         Guarantees { silence_max: self.silence_max.map(|max| max + stall), ..self.clone() }
     }
 
@@ -86,7 +87,7 @@ impl Guarantees {
     ///
     /// # Errors
     /// The lag exceeds `lag_max`.
-    pub fn check_lag(&self, lag: Option<(Duration, NodeIndex)>) -> Result<(), String> {
+    pub(crate) fn check_lag(&self, lag: Option<(Duration, NodeIndex)>) -> Result<(), String> {
         let max = self.lag_max.unwrap_or(Duration::MAX);
         match lag {
             Some((lag, node)) if max < lag => {

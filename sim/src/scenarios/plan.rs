@@ -14,7 +14,7 @@ use crate::environment::fault::{Fault, LinkFaults, NodeIndex};
 use crate::random::Random;
 
 pub use self::knobs::Knobs;
-pub use self::named_workloads::NamedWorkload;
+pub(crate) use self::named_workloads::NamedWorkload;
 pub use self::replication::Replication;
 pub(crate) use self::settings::Setting;
 pub(crate) use self::triggers::Trigger;

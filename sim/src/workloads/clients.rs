@@ -183,7 +183,7 @@ impl Client {
 
 /// Returns true if a client stays on the same node after this outcome. `None` means that the
 /// session has ended.
-pub fn keeps_session(world: &impl ClientContext, outcome: Option<&Outcome>) -> bool {
+pub(crate) fn keeps_session(world: &impl ClientContext, outcome: Option<&Outcome>) -> bool {
     match outcome {
         None => false,
         Some(Outcome::Answered(_)) => true,
@@ -314,7 +314,7 @@ pub async fn probe(world: &impl ClientContext, node: NodeIndex, number: u32, obj
 }
 
 /// Reads every key of these objects from this node, as a replica read where it is not the leader.
-pub async fn read_all_keys(
+pub(crate) async fn read_all_keys(
     world: &impl ClientContext,
     node: NodeIndex,
     number: u32,

@@ -49,7 +49,7 @@ pub struct Request {
 pub type Command = Vec<Vec<u8>>;
 
 /// Receives the arguments of each command in turn.
-pub type CommandSink<'a> = &'a mut dyn FnMut(&[&[u8]]);
+pub(crate) type CommandSink<'a> = &'a mut dyn FnMut(&[&[u8]]);
 
 /// Usual maximum key length, without padding.
 const NAME_SIZE_USUAL: usize = 16;
@@ -173,14 +173,14 @@ fn both(mut action: impl FnMut() -> Action) -> Vec<Step> {
 
 /// Builds keys and commands. The keys of one object share a hash slot.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct KeyNames {
+pub(crate) struct KeyNames {
     /// Bytes added to each key.
     pub padding: usize,
 }
 
 impl KeyNames {
     /// Returns one key of an object.
-    pub fn key(self, object: usize, key: usize) -> String {
+    pub(crate) fn key(self, object: usize, key: usize) -> String {
         let mut name = String::with_capacity(NAME_SIZE_USUAL + self.padding);
         name.push_str("{object-");
         push_decimal(&mut name, object as u64);
@@ -190,7 +190,7 @@ impl KeyNames {
     }
 
     /// Encodes a request as commands to be sent together. For `Guarded`, this is the second half.
-    pub fn encode(self, object: usize, request: &Request, sink: CommandSink<'_>) {
+    pub(crate) fn encode(self, object: usize, request: &Request, sink: CommandSink<'_>) {
         let steps = &request.steps;
         match request.shape {
             Shape::Single => steps.iter().for_each(|step| self.encode_step(object, step, sink)),
@@ -205,7 +205,7 @@ impl KeyNames {
     }
 
     /// Encodes the WATCH and GET of a guarded request.
-    pub fn encode_guard(self, object: usize, request: &Request, sink: CommandSink<'_>) {
+    pub(crate) fn encode_guard(self, object: usize, request: &Request, sink: CommandSink<'_>) {
         let key = self.key(object, request.steps[0].0);
         sink(&[b"WATCH", key.as_bytes()]);
         sink(&[b"GET", key.as_bytes()]);
@@ -282,17 +282,6 @@ pub fn outcome(request: &Request, replies: &[Reply]) -> Result<Outcome, String> 
         _ => None,
     };
     answers.map(Outcome::Answered).ok_or_else(unexpected)
-}
-
-/// Checks that every error reply is one that clients must expect.
-///
-/// # Errors
-/// Describes the first unexpected error.
-pub fn check_errors(replies: &[Reply]) -> Result<(), String> {
-    replies.iter().try_for_each(|reply| match reply {
-        Reply::Error(error) => failure(error).map(drop),
-        _ => Ok(()),
-    })
 }
 
 /// Converts an error reply into an outcome.

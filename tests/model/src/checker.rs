@@ -42,11 +42,6 @@ impl Checker {
         Checker { context, states: BTreeSet::from([State::default()]), checked_count: 0 }
     }
 
-    /// Allows the server to forget any key, and to abort any transaction that watches one.
-    pub fn allow_forgetting(&mut self) {
-        self.context.is_cache = true;
-    }
-
     /// Checks a reply and applies the command to the model.
     ///
     /// # Errors
@@ -120,25 +115,8 @@ impl Checker {
         self.update(|state| state.connection = Connection::default());
     }
 
-    /// Stops checking all keys that have expired or have an expiry time.
-    pub fn forget_expiring_keys(&mut self) {
-        let mut keys = Vec::new();
-        for state in &self.states {
-            let expiring = state.keys.iter().filter(|(_, entry)| entry.deadline.is_some());
-            keys.extend(expiring.map(|(key, _)| key).chain(&state.expired).map(|key| key.to_vec()));
-        }
-        self.forget(keys);
-    }
-
-    /// Allows the next `EXEC` to abort if it watches a key, as it does when a split has moved the key.
-    pub fn allow_abort(&mut self) {
-        self.update(|State { connection: Connection { watch, .. }, .. }| {
-            watch.may_abort |= !watch.keys.is_empty()
-        });
-    }
-
     /// Returns whether replies that depend on this key are no longer checked.
-    pub fn is_unknown(&self, key: &[u8]) -> bool {
+    pub(crate) fn is_unknown(&self, key: &[u8]) -> bool {
         self.context.unknown.contains(key)
     }
 

@@ -8,9 +8,9 @@ use evenkeel_wire::table::{CommandInfo, FLAG_WRITE, Group};
 use self::collections::Scope;
 pub(crate) use self::extras::Topic;
 pub use self::themes::{SHORT_LIFETIME_MS_MAX, Theme};
+use crate::Command;
 use crate::commands::{data_commands, is_extra, is_keyspace_command, model_of, type_of};
 use crate::value::Type;
-use crate::{Checker, Command};
 
 mod arguments;
 mod collections;
@@ -24,7 +24,7 @@ mod themes;
 const LENGTH_MAX: usize = 4;
 /// Maximum number of repetitions of a variadic argument.
 const REPEAT_MAX: usize = 6;
-/// Number of keys in a command of `draw_bulk`, and at most in one of `retire_unknown_keys`.
+/// Number of keys in a command of `draw_bulk`.
 const BULK_KEY_COUNT: usize = 40;
 
 /// The keys that a generator uses.
@@ -65,10 +65,6 @@ pub struct Generator {
     has_one_shard: bool,
     /// The number of keys in the last `counted-keys`.
     counted_key_count: usize,
-    /// Makes the names of replacement keys unique.
-    replaced_count: u64,
-    /// Replaced keys that may still exist.
-    retired: Vec<Vec<u8>>,
     /// The number of unique values so far. `None` unless they are enabled.
     unique_count: Option<u64>,
     /// The largest padding of such a value, in bytes.
@@ -98,8 +94,6 @@ impl Generator {
             has_valkey_9: false,
             has_one_shard: false,
             counted_key_count: 0,
-            replaced_count: 0,
-            retired: Vec::new(),
             unique_count: None,
             padding_max: 0,
             key_commands,
@@ -161,25 +155,6 @@ impl Generator {
             }
         }
         command
-    }
-
-    /// Replaces the keys that `checker` no longer checks. Returns a command that deletes some
-    /// replaced keys, so that they do not fill the server's memory.
-    pub fn retire_unknown_keys(&mut self, checker: &Checker) -> Option<Command> {
-        let keys = self.keys.iter_mut().chain(&mut self.extra_keys).flatten();
-        for key in keys.filter(|key| checker.is_unknown(key)) {
-            self.replaced_count += 1;
-            let stem = key.split(|byte| *byte == b'#').next().unwrap_or_default();
-            let new = [stem, format!("#{}", self.replaced_count).as_bytes()].concat();
-            self.retired.push(std::mem::replace(key, new));
-        }
-        let keys = self.retired.iter().take(BULK_KEY_COUNT).cloned();
-        (!self.retired.is_empty()).then(|| [b"DEL".to_vec()].into_iter().chain(keys).collect())
-    }
-
-    /// Records that a command of `retire_unknown_keys` has succeeded.
-    pub fn confirm_deletion(&mut self, command: &Command) {
-        self.retired.retain(|key| !command.contains(key));
     }
 
     fn keyspace_command(&mut self) -> Option<Command> {

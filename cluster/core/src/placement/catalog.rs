@@ -22,9 +22,9 @@ pub use self::multi_master::{Conflicts, Consistency};
 pub use self::options::KeyspaceOptions;
 pub use self::partitioner::Partitioner;
 pub use self::profile::NodeProfile;
+pub(crate) use self::ranges::SPLIT_SIZE_DEFAULT;
 pub use self::ranges::{
-    Boundary, KeyRange, RANGE_COUNT_MAX, RANGE_TOTAL_MAX, SPLIT_KEY_SIZE_MAX, SPLIT_SIZE_DEFAULT,
-    SPLIT_SIZE_MIN,
+    Boundary, KeyRange, RANGE_COUNT_MAX, RANGE_TOTAL_MAX, SPLIT_KEY_SIZE_MAX, SPLIT_SIZE_MIN,
 };
 pub use self::rebalancing::Rebalancing;
 use self::redis_port::{RedisState, VERSION_REDIS_PORT};
@@ -100,7 +100,7 @@ pub const TTL_JITTER_PERCENT_MAX: u8 = 50;
 pub const SHARED_NAME: &str = "shared";
 /// The name of the system keyspace, which holds the cluster's own data. `check_name` rejects it, so
 /// no other keyspace can have it.
-pub const SYSTEM_NAME: &str = "_system";
+pub(crate) const SYSTEM_NAME: &str = "_system";
 
 /// Identifies a keyspace for the lifetime of the cluster. 0 is the keyspace `default`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]

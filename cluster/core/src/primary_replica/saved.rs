@@ -123,7 +123,7 @@ impl Replicator {
 
     /// Returns whether this node will save its copies, and too few voters remain for any node to serve
     /// them. A handover would then only fill the memory of the nodes that stop last.
-    pub fn stops_with_cluster(&self, now: Micros) -> bool {
+    pub(crate) fn stops_with_cluster(&self, now: Micros) -> bool {
         self.leases.will_save() && !self.leases.has_remaining_quorum(now)
     }
 }

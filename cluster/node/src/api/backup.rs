@@ -4,7 +4,7 @@ use evenkeel_core::placement::catalog::{Acks, MEMORY_AUTO, Mode, NUMBER_MIN, SHA
 use evenkeel_wire::backup::Keyspace;
 
 /// Returns `shared` as a new cluster has it.
-pub fn initial_shared() -> Keyspace {
+fn initial_shared() -> Keyspace {
     Keyspace {
         name: SHARED_NAME.to_owned(),
         number: NUMBER_MIN,

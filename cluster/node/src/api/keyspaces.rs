@@ -23,7 +23,7 @@ pub mod keyspace_limits {
     pub use evenkeel_core::placement::{VOTER_COUNT_MAX, VOTER_COUNT_WANTED};
 
     /// Maximum size of a value in a multi-master keyspace, in bytes.
-    pub const MULTI_MASTER_VALUE_SIZE_MAX: usize = 120 * 1024;
+    pub(crate) const MULTI_MASTER_VALUE_SIZE_MAX: usize = 120 * 1024;
     /// The size to which a write may grow a collection in a multi-master keyspace, in bytes with its metadata.
     pub const MULTI_MASTER_COLLECTION_SIZE_MAX: usize = 2 * 1024 * 1024;
     /// The same for a restore, and for the concurrent writes of all replicas together.

@@ -106,7 +106,7 @@ impl<'a> Invocation<'a> {
 
     /// Returns the key and the value of a `SET` without options.
     #[inline]
-    pub fn as_plain_set(&self) -> Option<(&'a [u8], &'a [u8])> {
+    pub(crate) fn as_plain_set(&self) -> Option<(&'a [u8], &'a [u8])> {
         self.has(PLAIN_SET).then(|| self.arguments.get(1).zip(self.arguments.get(2)))?
     }
 

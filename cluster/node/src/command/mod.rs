@@ -29,7 +29,7 @@ pub(crate) mod properties;
 pub mod publish;
 pub mod registry;
 pub mod scan;
-pub mod scatter;
+pub(crate) mod scatter;
 pub mod script;
 pub(crate) mod transaction;
 

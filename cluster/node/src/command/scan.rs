@@ -123,7 +123,7 @@ impl<'a> Filter<'a> {
     }
 
     /// Returns whether the key of a string passes the filter.
-    pub fn shows(&self, key: &[u8]) -> bool {
+    pub(crate) fn shows(&self, key: &[u8]) -> bool {
         self.shows_typed(key, || ValueType::STRING)
     }
 

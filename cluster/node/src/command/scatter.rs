@@ -18,7 +18,7 @@ pub(crate) const CROSS_SLOT: &str = "Keys in request don't hash to the same slot
 
 /// How a command is routed to shards.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Split {
+pub(crate) enum Split {
     /// The command has no keys. It applies to a whole keyspace, the connection or the server.
     NoKeys,
     /// All keys are in one shard, which receives the command unchanged.
@@ -39,7 +39,7 @@ pub enum Split {
 
 /// The part of a command that is sent to one shard.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Part {
+pub(crate) struct Part {
     /// The target shard.
     pub shard: u32,
     /// The command, restricted to this shard's keys in their original order.
@@ -48,7 +48,7 @@ pub struct Part {
 
 /// How the replies of the parts are merged.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Plan {
+pub(crate) enum Plan {
     /// Merges arrays into one. Holds, for each part, the positions of its elements in the result.
     Gather(Vec<Vec<u32>>),
     /// Adds up integer replies.
@@ -122,7 +122,7 @@ impl Invocation<'_> {
 ///
 /// # Panics
 /// If the plan is `Gather` and the number of replies differs from the number of parts.
-pub fn merge(plan: &Plan, replies: Vec<Reply>) -> Reply {
+pub(crate) fn merge(plan: &Plan, replies: Vec<Reply>) -> Reply {
     if let Some(error) = replies.iter().find(|reply| reply.is_error()) {
         return error.clone();
     }

@@ -157,7 +157,7 @@ pub struct Queue {
 }
 
 /// Receives observations.
-pub type Observer = Box<dyn FnMut(Observation)>;
+pub(crate) type Observer = Box<dyn FnMut(Observation)>;
 
 thread_local! {
     static OBSERVER: RefCell<Option<Observer>> = const { RefCell::new(None) };

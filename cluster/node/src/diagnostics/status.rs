@@ -227,7 +227,7 @@ pub struct KeySpillStatus {
     /// memory.
     pub index_bytes: u64,
     /// Spill groups that can still be created. See `Store::spill_groups_left`.
-    pub shelves_left: u64,
+    pub free_entries: u64,
     /// Records read to reload individual keys.
     pub record_reads: u64,
     /// False positives: reloaded keys that were not the requested key.

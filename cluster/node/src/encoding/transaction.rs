@@ -7,7 +7,7 @@ use evenkeel_core::placement::slots::SLOT_COUNT;
 use evenkeel_wire::peer::pubsub::Change;
 
 /// A random number that names one attempt at a transaction.
-pub type TransactionId = u64;
+pub(crate) type TransactionId = u64;
 
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Record {
@@ -155,7 +155,7 @@ impl Intent {
         self.slots.iter().copied().chain(flushed.map(u32::from))
     }
 
-    pub fn all_writes(&self) -> impl Iterator<Item = &KeyWrite> {
+    pub(crate) fn all_writes(&self) -> impl Iterator<Item = &KeyWrite> {
         self.writes.iter().chain(self.extensions.iter().flat_map(|extension| &extension.writes))
     }
 }

@@ -6,7 +6,7 @@ use bytes::{Bytes, BytesMut};
 use evenkeel_core::placement::catalog::KeyspaceId;
 use evenkeel_core::placement::slots;
 use evenkeel_engine::store;
-use evenkeel_wire::command::{OwnedCommand, SetOptions};
+use evenkeel_wire::command::OwnedCommand;
 use evenkeel_wire::reply::{Protocol, Reply, write_bulk, write_null};
 
 use crate::api::keyspace_limits::MULTI_MASTER_VALUE_SIZE_MAX;
@@ -339,20 +339,6 @@ impl Node {
         take: impl FnOnce(Option<&[u8]>) -> T,
     ) -> Option<T> {
         self.get_in_slot(keyspace, slots::slot(key), key, order, take)
-    }
-
-    /// Like `fast_get`, for `SET`. Returns whether the key was set.
-    #[inline]
-    pub fn fast_set(
-        &self,
-        keyspace: u8,
-        key: &[u8],
-        value: &[u8],
-        options: SetOptions,
-        order: &PipelineOrder,
-    ) -> bool {
-        options == SetOptions::default()
-            && self.set_in_slot(keyspace, slots::slot(key), key, value, order)
     }
 
     /// Runs a command that has a fast path, and appends its reply. Returns `false` if nothing was done.

@@ -161,11 +161,6 @@ impl Node {
         queues
     }
 
-    /// Returns by how many bytes the stores exceed the memory pool, if one of them can still evict.
-    pub fn memory_pool_excess(&self) -> Option<u64> {
-        self.memory_excess_over(u64::MAX)
-    }
-
     /// Like `memory_pool_excess`, as if the pool had at most `bytes_max`.
     pub fn memory_excess_over(&self, bytes_max: u64) -> Option<u64> {
         self.memory_pool.avoidable_excess(bytes_max)

@@ -26,7 +26,7 @@ impl Node {
 
     /// Like `fast_get`, for a `GETLEASE` that hits.
     #[inline]
-    pub fn fast_hit(
+    pub(crate) fn fast_hit(
         &self,
         keyspace: u8,
         key: &[u8],

@@ -12,9 +12,8 @@ use futures_util::FutureExt;
 use smallvec::SmallVec;
 
 use crate::api::{
-    Colocation, Condition, Execution, KEYSPACE_CACHE, KEYSPACE_DEFAULT, Liveness, MemoryUsage,
-    NodeMetrics, NodeStatus, PeerSummary, ReportedCondition, SummarySource, Topology,
-    TopologyMember, TopologyShard,
+    Colocation, Condition, Execution, Liveness, MemoryUsage, NodeMetrics, NodeStatus, PeerSummary,
+    ReportedCondition, SummarySource, Topology, TopologyMember, TopologyShard,
 };
 use crate::command::Invocation;
 use crate::command::properties::{DELETES, WRITES_ARGUMENTS};
@@ -413,16 +412,6 @@ impl Node {
                     store.len_in(slot) - store.internal_len(slot..slot + 1)
                 })
                 .sum(),
-        }
-    }
-
-    /// Sets the memory budget of a built-in keyspace, in bytes. A periodic task evicts the excess.
-    /// A budget in the placement map takes precedence.
-    pub fn set_memory_budget(&self, keyspace: u8, bytes: u64) {
-        if matches!(keyspace, KEYSPACE_DEFAULT | KEYSPACE_CACHE) {
-            self.context.settings().configure(keyspace, |settings| settings.budget = Some(bytes));
-            self.storage.apply_settings();
-            self.cache.apply_settings();
         }
     }
 

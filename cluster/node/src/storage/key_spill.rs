@@ -279,7 +279,7 @@ impl KeySpill {
         spill.keys = self.storage.all_stores().sum(|store| store.spilled_len() as u64);
         spill.index_bytes = self.storage.all_stores().sum(Store::index_bytes);
         let free_entries = stores.ids().map(|id| stores.get(id).spill_groups_left() as u64);
-        spill.shelves_left = free_entries.min().unwrap_or_default();
+        spill.free_entries = free_entries.min().unwrap_or_default();
         spill.record_reads = self.record_reads.get();
         spill.false_positives = self.false_positives.get();
         spill.bucket_reads = self.bucket_reads.get();

@@ -51,21 +51,17 @@ pub fn fail_now(reason: String) -> ! {
     std::process::exit(EXIT_CODE)
 }
 
-/// Like `fail_now`, for errors that a restart cannot fix. An operator must intervene.
-pub fn give_up(reason: String) -> ! {
-    stop_thread_if_contained(&reason);
-    tracing::error!(%reason, "fatal error, exiting; a restart will not fix it");
-    std::process::exit(EXIT_CODE_USAGE)
-}
-
 /// Like `fail_now`, with a typed error, which a simulation's supervisor can inspect.
 pub fn fail_with(error: impl Error + 'static) -> ! {
     fail_now(error.to_string())
 }
 
-/// Like `give_up`, with a typed error, which a simulation's supervisor can inspect.
+/// Like `fail_with`, for errors that a restart cannot fix. An operator must intervene.
 pub fn give_up_with(error: impl Error + 'static) -> ! {
-    give_up(error.to_string())
+    let reason = error.to_string();
+    stop_thread_if_contained(&reason);
+    tracing::error!(%reason, "fatal error, exiting; a restart will not fix it");
+    std::process::exit(EXIT_CODE_USAGE)
 }
 
 /// Waits for SIGTERM or SIGINT.

@@ -11,9 +11,9 @@ use super::record::record;
 use super::world::world;
 
 /// The lowest allowed drift, in parts per million: half speed.
-pub const DRIFT_PPM_MIN: i32 = -500_000;
+pub(crate) const DRIFT_PPM_MIN: i32 = -500_000;
 /// The highest allowed drift, in parts per million: double speed.
-pub const DRIFT_PPM_MAX: i32 = 1_000_000;
+pub(crate) const DRIFT_PPM_MAX: i32 = 1_000_000;
 
 /// The values of a node's clocks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -70,7 +70,7 @@ pub struct CompactDetail {
 }
 
 /// The function that formats a `CompactDetail`.
-pub type FormatFn = fn(&CompactDetail, &mut fmt::Formatter<'_>) -> fmt::Result;
+pub(crate) type FormatFn = fn(&CompactDetail, &mut fmt::Formatter<'_>) -> fmt::Result;
 
 impl fmt::Display for CompactDetail {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {

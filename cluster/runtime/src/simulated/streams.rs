@@ -72,7 +72,7 @@ impl Stream {
 
     /// Returns true with the given probability. The values 0 and 1,000,000 draw nothing from the
     /// stream.
-    pub fn chance(&mut self, parts_per_million: u32) -> bool {
+    pub(crate) fn chance(&mut self, parts_per_million: u32) -> bool {
         match parts_per_million {
             0 => false,
             1..1_000_000 => self.below(1_000_000) < u64::from(parts_per_million),

@@ -26,7 +26,7 @@ use super::{
 };
 
 /// The format version of a backup that starts with a manifest.
-pub const MANIFEST_VERSION: u8 = 2;
+const MANIFEST_VERSION: u8 = 2;
 
 /// The format version of a backup whose manifest frame also has the users, roles and API keys.
 const ACCOUNTS_VERSION: u8 = 3;

@@ -148,24 +148,6 @@ fn frame_from_another_backup_is_detected() {
 }
 
 #[test]
-fn rollback_leaves_no_trace_of_a_partial_shard() {
-    let mut file = Vec::new();
-    let mut writer = Writer::begin(&header(3), &mut file);
-    let before = writer.progress().clone();
-    assert!(writer.part(&part_of(0, &["x", "y", "z"]), &mut file));
-    file.truncate(before.offset as usize);
-    writer.rollback(before);
-    assert!(writer.part(&part_of(0, &["a", "b"]), &mut file));
-    assert!(writer.part(&part_of(0, &["c"]), &mut file));
-    writer.end_shard(11, 1_001, &mut file);
-    writer.end_shard(0, 1_002, &mut file);
-    assert!(writer.part(&part_of(2, &["", "e"]), &mut file));
-    writer.end_shard(22, 1_003, &mut file);
-    writer.end(1_004, &mut file);
-    assert_eq!(file, frames().concat());
-}
-
-#[test]
 fn writer_rejects_invalid_parts() {
     let mut file = Vec::new();
     let mut writer = Writer::begin(&header(3), &mut file);

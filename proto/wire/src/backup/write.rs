@@ -10,7 +10,7 @@ use super::{
     head_checksum,
 };
 
-/// The state of a `Writer` at a frame boundary. `Writer::rollback` can return to it.
+/// The state of a `Writer` at a frame boundary.
 #[derive(Debug, Clone)]
 pub struct Progress {
     /// File offset of the next frame.
@@ -64,13 +64,6 @@ impl Writer {
     /// Returns the current progress.
     pub fn progress(&self) -> &Progress {
         &self.progress
-    }
-
-    /// Discards everything written after `progress`. The caller must truncate the file to
-    /// `progress.offset`.
-    pub fn rollback(&mut self, progress: Progress) {
-        assert!(progress.offset <= self.progress.offset, "cannot roll back to a later offset");
-        self.progress = progress;
     }
 
     /// Appends a part of the current shard, as received from a node. Returns false and writes

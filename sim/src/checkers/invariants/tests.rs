@@ -148,10 +148,10 @@ fn a_lagging_voter_prevents_convergence() {
         invariants.note(replica as usize - 1, &observation).unwrap();
     };
     one_write().into_iter().for_each(|(replica, fact)| note(replica, fact));
-    assert!(invariants.converged().unwrap_err().contains("replica 3 has applied 0 of 1"));
+    assert!(invariants.has_converged(1).unwrap_err().contains("replica 3 has applied 0 of 1"));
     let observation = Observation { replica: ReplicaId(3), shard: 1, fact: applied(1, 70) };
     invariants.note(2, &observation).unwrap();
-    assert_eq!(invariants.converged(), Ok(()));
+    assert_eq!(invariants.has_converged(1), Ok(()));
     assert_eq!(invariants.leader(1), Some(0));
 }
 

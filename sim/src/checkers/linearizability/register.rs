@@ -43,7 +43,7 @@ struct Cluster {
 ///
 /// # Panics
 /// If a value is written twice, or the initial value is written.
-pub fn contradiction(accesses: &[Access]) -> Option<Vec<usize>> {
+pub(crate) fn contradiction(accesses: &[Access]) -> Option<Vec<usize>> {
     let value_count = accesses.iter().map(|access| access.value + 1).max().unwrap_or(1);
     let mut clusters = vec![Cluster::default(); value_count];
     for (index, access) in accesses.iter().enumerate() {

@@ -41,7 +41,7 @@ pub fn verify(key_count: usize, history: &[KeysOperation]) -> Verdict<Vec<Step>,
 
 /// Like `verify`, but skips the expensive shrinking. Instead of a counterexample it returns the
 /// operation whose answer first made the violation visible.
-pub fn verify_brief(
+pub(crate) fn verify_brief(
     key_count: usize,
     history: &[KeysOperation],
 ) -> Verdict<Vec<Step>, Vec<Answer>> {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 /// The latencies, error rates and capacity of a drive.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct DiskFaults {
+pub(crate) struct DiskFaults {
     /// Read latency: the minimum, and the mean of the additional time.
     pub read: (Duration, Duration),
     /// Write latency, in the same form.

@@ -72,11 +72,11 @@ pub enum Change {
 
 /// Identifies a change between `begin` and `end`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct ChangeId(u64);
+pub(crate) struct ChangeId(u64);
 
 /// The effect of a power loss on unflushed writes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct PowerLossStats {
+pub(crate) struct PowerLossStats {
     /// Writes that were lost entirely.
     pub lost: u32,
     /// Writes that survived in part.
@@ -152,7 +152,7 @@ struct Pending {
 
 /// The durable contents of a disk and its pending changes.
 #[derive(Debug, Clone, Default)]
-pub struct DiskImage {
+pub(crate) struct DiskImage {
     areas: BTreeMap<Area, AreaImage>,
     /// Indexed by `ChangeId`.
     pending: Ascending<Pending>,
@@ -163,17 +163,17 @@ pub struct DiskImage {
 
 impl DiskImage {
     /// Creates an empty disk.
-    pub fn new() -> DiskImage {
+    pub(crate) fn new() -> DiskImage {
         DiskImage::default()
     }
 
     /// Returns all areas with their sizes in bytes.
-    pub fn areas(&self) -> Vec<(Area, u64)> {
+    pub(crate) fn areas(&self) -> Vec<(Area, u64)> {
         self.areas.iter().map(|(&area, area_image)| (area, area_image.size)).collect()
     }
 
     /// Total size of all areas in bytes.
-    pub fn size(&self) -> u64 {
+    pub(crate) fn size(&self) -> u64 {
         self.areas.values().map(|area_image| area_image.size).sum()
     }
 
@@ -182,7 +182,7 @@ impl DiskImage {
     /// # Errors
     /// The area does not exist, the name to create or rename to is taken, or a write exceeds the
     /// area.
-    pub fn begin(&mut self, change: Change) -> io::Result<ChangeId> {
+    pub(crate) fn begin(&mut self, change: Change) -> io::Result<ChangeId> {
         let covers = self.admit(&change)?;
         let id = ChangeId(self.next);
         self.next += 1;
@@ -228,7 +228,7 @@ impl DiskImage {
     }
 
     /// Restricts a flush to the writes that overlap `range`, as for `Operation::Commit`.
-    pub fn narrow(&mut self, flush: ChangeId, range: &Range<u64>) {
+    pub(crate) fn narrow(&mut self, flush: ChangeId, range: &Range<u64>) {
         let mut covers = mem::take(&mut self.pending_mut(flush).covers);
         covers.retain(|id| match &self.pending[id.0].change {
             Change::Write { offset, sheets: data, .. } => overlaps(*offset, data, range),
@@ -252,7 +252,7 @@ impl DiskImage {
     }
 
     /// Completes a change successfully.
-    pub fn end(&mut self, id: ChangeId) {
+    pub(crate) fn end(&mut self, id: ChangeId) {
         let completed = self.next;
         let pending = self.pending_mut(id);
         assert_eq!(pending.stage, Stage::InFlight, "a change ends once");
@@ -297,7 +297,7 @@ impl DiskImage {
     }
 
     /// Makes all cached writes durable, as a drive may do without a flush.
-    pub fn persist_all(&mut self) {
+    pub(crate) fn persist_all(&mut self) {
         self.persist(self.pending.numbers().map(ChangeId).collect());
     }
 
@@ -362,7 +362,7 @@ impl DiskImage {
     /// Fails a change. A failed write may or may not be on the disk. Writes covered by a failed
     /// flush never become durable, although reads still see them, because Linux marks the pages
     /// clean.
-    pub fn fail(&mut self, id: ChangeId) {
+    pub(crate) fn fail(&mut self, id: ChangeId) {
         let mut pending = self.pending.remove(id.0).expect("the change is pending");
         for covered in mem::take(&mut pending.covers) {
             if let Some(covered) = self.pending.get_mut(covered.0)
@@ -378,7 +378,7 @@ impl DiskImage {
 
     /// Drops a flush without making anything durable: its process has exited, or the drive ignores
     /// flushes.
-    pub fn abandon(&mut self, id: ChangeId) {
+    pub(crate) fn abandon(&mut self, id: ChangeId) {
         let pending = self.pending.remove(id.0).expect("the change is pending");
         assert!(matches!(pending.change, Change::Flush { .. }), "only a flush can be abandoned");
     }
@@ -387,7 +387,7 @@ impl DiskImage {
     ///
     /// # Errors
     /// The area does not exist, or the read exceeds it.
-    pub fn read(&self, area: Area, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
+    pub(crate) fn read(&self, area: Area, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
         self.bounds(area, offset, buffer.len())?;
         let area_image = &self.areas[&area];
         for (block, out) in (offset / BLOCK_SIZE as u64..).zip(buffer.chunks_mut(BLOCK_SIZE)) {
@@ -413,7 +413,7 @@ impl DiskImage {
     }
 
     /// Returns the durable contents of each area, up to its last written block.
-    pub fn flushed(&self) -> BTreeMap<Area, Vec<u8>> {
+    pub(crate) fn flushed(&self) -> BTreeMap<Area, Vec<u8>> {
         let bytes = |area_image: &AreaImage| {
             let block_count =
                 area_image.durable.numbers().last().map_or(0, |last| last as usize + 1);
@@ -427,7 +427,12 @@ impl DiskImage {
     }
 
     /// Returns the kind of corruption of each corrupt block in a range.
-    pub fn bad(&self, area: Area, offset: u64, size: usize) -> impl Iterator<Item = Rot> + '_ {
+    pub(crate) fn bad(
+        &self,
+        area: Area,
+        offset: u64,
+        size: usize,
+    ) -> impl Iterator<Item = Rot> + '_ {
         let first = offset / BLOCK_SIZE as u64;
         let blocks = first..first + (size / BLOCK_SIZE) as u64;
         let bad = self.areas.get(&area).map(|area_image| area_image.bad.range(blocks));
@@ -435,7 +440,7 @@ impl DiskImage {
     }
 
     /// Simulates a power loss, which decides the outcome of every in-flight or unflushed change.
-    pub fn power_cut(&mut self, tearing: Tearing, random: &mut Random) -> PowerLossStats {
+    pub(crate) fn power_cut(&mut self, tearing: Tearing, random: &mut Random) -> PowerLossStats {
         let mut stats = PowerLossStats::default();
         for pending in mem::take(&mut self.pending).into_values() {
             match pending.change {
@@ -481,7 +486,7 @@ impl DiskImage {
 
     /// Corrupts one durable block that is at least `FLUSHES_BEHIND_MIN` flushes old, and returns
     /// the position. Returns `None` if there is no such block or its contents did not change.
-    pub fn rot(&mut self, rot: Rot, random: &mut Random) -> Option<(Area, u64)> {
+    pub(crate) fn rot(&mut self, rot: Rot, random: &mut Random) -> Option<(Area, u64)> {
         let old = self.flush_count.saturating_sub(FLUSHES_BEHIND_MIN);
         let is_detectable = |area: Area, block: &u64| {
             // A lost superblock write is undetectable.

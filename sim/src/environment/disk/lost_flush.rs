@@ -12,7 +12,7 @@ use crate::reports::coverage::Kind;
 impl Drive {
     /// Starts ignoring flushes and returns true if the fault began now. Does nothing while the node
     /// is starting, because it could then use the same incarnation twice.
-    pub fn start_ignoring_flushes(&self) -> bool {
+    pub(crate) fn start_ignoring_flushes(&self) -> bool {
         let mut state = self.0.borrow_mut();
         let begins = state.is_serving && !state.ignores_flushes;
         state.ignores_flushes |= begins;
@@ -20,18 +20,18 @@ impl Drive {
     }
 
     /// Returns true while flushes are ignored.
-    pub fn ignores_flushes(&self) -> bool {
+    pub(crate) fn ignores_flushes(&self) -> bool {
         self.0.borrow().ignores_flushes
     }
 
     /// Ends the fault without data loss: the cache is written out and flushes work again.
-    pub fn resume_flushes(&self) {
+    pub(crate) fn resume_flushes(&self) {
         self.0.borrow_mut().resume_flushes();
     }
 
     /// Ends the fault with a power loss, before the cache is written out. Returns true if data was
     /// lost.
-    pub fn lose_ignored_flushes(&self, tearing: Tearing) -> bool {
+    pub(crate) fn lose_ignored_flushes(&self, tearing: Tearing) -> bool {
         self.0.borrow_mut().ignores_flushes = false;
         let stats = self.power_cut(tearing);
         let loses = 0 < stats.lost + stats.torn;

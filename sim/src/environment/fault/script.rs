@@ -94,7 +94,7 @@ impl FaultScript {
     ];
 
     /// The scripts that run only in their own scenarios.
-    pub const STANDALONE: &[FaultScript] = &[
+    pub(crate) const STANDALONE: &[FaultScript] = &[
         FaultScript::GhostChain,
         FaultScript::OldAck,
         FaultScript::MissedRemoval,
@@ -106,7 +106,7 @@ impl FaultScript {
     ];
 
     /// The scripts that need a non-voting node, and so a cluster of four or five.
-    pub const MEMBERSHIP_CHANGES: &[FaultScript] =
+    pub(crate) const MEMBERSHIP_CHANGES: &[FaultScript] =
         &[FaultScript::VotersOnTheMove, FaultScript::LearnerTrap, FaultScript::AbsentVoter];
 
     /// Returns the coverage kind of this script.
@@ -162,7 +162,7 @@ impl FaultScript {
 
     /// Returns the minimum and maximum of `step` and of `lasts`, in quarters of a heartbeat
     /// interval.
-    pub fn timing_ranges(self) -> [(u64, u64); 2] {
+    pub(crate) fn timing_ranges(self) -> [(u64, u64); 2] {
         match self {
             FaultScript::LeaseTrap => [(1, 24), (40, 160)],
             FaultScript::LeaderChurn => [(12, 80), (80, 400)],

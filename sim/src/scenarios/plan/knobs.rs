@@ -36,8 +36,6 @@ pub struct Knobs {
     pub ranges: bool,
     /// Enables `NamedWorkload::Pipelines`.
     pub pipelines: bool,
-    /// Has no effect: that workload always writes keys that have an earlier write with unknown outcome.
-    pub rewrites: bool,
     /// Enables `NamedWorkload::Counters`.
     pub counters: bool,
     /// Enables `NamedWorkload::Renewals`.
@@ -102,7 +100,6 @@ impl Default for Knobs {
             timed_keys: 0,
             ranges: false,
             pipelines: false,
-            rewrites: false,
             counters: false,
             renewals: false,
             flushes: false,
@@ -162,7 +159,6 @@ pub(super) fn draw(random: &mut Random) -> Knobs {
         timed_keys,
         ranges: false,
         pipelines: false,
-        rewrites: false,
         counters: false,
         renewals: false,
         flushes: false,

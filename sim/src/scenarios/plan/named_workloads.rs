@@ -23,7 +23,7 @@ const MANY_KEYS_BYTES_MIN: u64 = 16 << 20;
 /// A workload that a plan enables by name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum NamedWorkload {
+pub(crate) enum NamedWorkload {
     /// Every data command and option, from several clients on a few keys, checked against the model.
     Commands,
     /// So many long keys in one hash slot that a checkpoint writes their index pages in slices.
@@ -181,7 +181,7 @@ impl NamedWorkload {
     }
 
     /// Returns the workload's name in scenario files.
-    pub fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         TABLE[self as usize].1
     }
 
@@ -271,7 +271,7 @@ impl NamedWorkload {
 
 impl Knobs {
     /// Returns whether the workload is enabled.
-    pub fn has_workload(&self, workload: NamedWorkload) -> bool {
+    pub(crate) fn has_workload(&self, workload: NamedWorkload) -> bool {
         let is_named = |entry: &String| entry.strip_prefix(PREFIX) == Some(workload.name());
         match workload {
             NamedWorkload::Pipelines if self.pipelines => true,
@@ -285,7 +285,7 @@ impl Knobs {
 
     /// Returns these knobs with the workloads enabled.
     #[must_use]
-    pub fn with_workloads(mut self, workloads: &[NamedWorkload]) -> Knobs {
+    pub(crate) fn with_workloads(mut self, workloads: &[NamedWorkload]) -> Knobs {
         workloads.iter().for_each(|workload| self.enable(workload.entry()));
         self
     }

@@ -49,7 +49,7 @@ impl Session {
     }
 
     /// Switches the session to replica reads with this staleness bound.
-    pub async fn reading_replicas(mut self, staleness: Duration) -> Option<Session> {
+    pub(crate) async fn reading_replicas(mut self, staleness: Duration) -> Option<Session> {
         let replies = self.exchange(&[vec![b"READONLY".to_vec()]]).await.ok()?;
         (replies == [Reply::OK]).then_some(Session { staleness, ..self })
     }
@@ -103,8 +103,8 @@ impl Session {
         read(runtime::timeout(self.limit, body).await)
     }
 
-    /// Like `exchange_slowly`, but also returns the replies before a failure, each with the true times at
-    /// which its command was sent and it was read.
+    /// Like `exchange`, but waits for `pause` between the commands. Returns the replies before a failure, each
+    /// with the true times at which its command was sent and it was read.
     #[cfg(madsim)]
     pub(crate) async fn exchange_timed(
         &mut self,
@@ -140,32 +140,6 @@ impl Session {
             recorder.end(sent, &replies);
         }
         replies.into_iter().zip(spans).collect()
-    }
-
-    /// Like `exchange`, with a pause between commands. No reply is read until all commands are
-    /// sent.
-    ///
-    /// # Errors
-    /// As `exchange`.
-    pub async fn exchange_slowly(
-        &mut self,
-        commands: &[Command],
-        pause: Duration,
-    ) -> Result<Vec<Reply>, Outcome> {
-        let body = async |client: &mut Client| {
-            for (index, command) in commands.iter().enumerate() {
-                if 0 < index {
-                    runtime::sleep(pause).await;
-                }
-                client.send(&command.iter().map(Vec::as_slice).collect::<Vec<_>>());
-                client.flush().await?;
-            }
-            receive(client, commands.len()).await
-        };
-        self.logged(commands, async |this| {
-            read(runtime::timeout(this.limit, body(&mut this.client)).await)
-        })
-        .await
     }
 }
 

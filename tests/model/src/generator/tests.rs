@@ -3,7 +3,7 @@ use std::fs;
 
 use super::*;
 use crate::commands::{info_of, keys_of};
-use crate::{Server, text};
+use crate::text;
 
 const SEED: u64 = 1;
 
@@ -85,22 +85,6 @@ fn multi_key_commands_interleave_hash_tags() {
     let names = all.iter().filter(is_interleaved).map(|command| info_of(command).unwrap().name);
     let expected = BTreeSet::from(["del", "exists", "mget", "mset", "touch", "unlink"]);
     assert_eq!(names.collect::<BTreeSet<_>>(), expected);
-}
-
-#[test]
-fn an_unknown_key_is_replaced_and_deleted() {
-    let mut generator = generator(SEED);
-    let mut checker = Checker::new(Server::Evenkeel, b"p:");
-    let key = generator.key();
-    checker.record_unknown(&vec![b"INCR".to_vec(), key.clone()]);
-    let deletion = generator.retire_unknown_keys(&checker).unwrap();
-    assert_eq!(deletion, [b"DEL".to_vec(), key.clone()]);
-    for command in (0..200).flat_map(|_| generator.draw()) {
-        assert!(!command.contains(&key), "{}", text::print_command(&command));
-    }
-    assert_eq!(generator.retire_unknown_keys(&checker).as_ref(), Some(&deletion));
-    generator.confirm_deletion(&deletion);
-    assert_eq!(generator.retire_unknown_keys(&checker), None);
 }
 
 #[test]

@@ -12,7 +12,7 @@ use super::{
 use crate::placement::{MapError, PlacementMap, VOTER_COUNT_WANTED};
 
 /// The modes of the built-in keyspaces, by number.
-pub const BUILT_IN_MODES: [Mode; 2] = [Mode::Paxos, Mode::Local];
+pub(crate) const BUILT_IN_MODES: [Mode; 2] = [Mode::Paxos, Mode::Local];
 
 /// See `KeyspaceOptions`. `None` leaves a setting to the configuration.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]

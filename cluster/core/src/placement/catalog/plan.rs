@@ -22,7 +22,7 @@ pub const MEMORY_BYTES_DEFAULT: u64 = 256 * 1024 * 1024;
 /// The default eviction policy.
 pub const EVICTION_DEFAULT: &str = "s3-fifo";
 /// The default number of shards of a Paxos keyspace. It is low because each shard has heartbeats.
-pub const PAXOS_SHARD_COUNT_DEFAULT: u16 = 8;
+pub(crate) const PAXOS_SHARD_COUNT_DEFAULT: u16 = 8;
 /// The default number of shards of a primary-replica keyspace.
 pub const PRIMARY_REPLICA_SHARD_COUNT_DEFAULT: u16 = 32;
 /// The default number of copies in a primary-replica keyspace.
@@ -90,18 +90,10 @@ fn client_entry(
     new_entry(map, (name, number), mode, options)
 }
 
-/// Plans the system keyspace, which has one Paxos shard.
+/// Like `create_among`, for the system keyspace, which has one Paxos shard.
 ///
 /// # Errors
 /// No keyspace id is left.
-pub fn create_system(map: &PlacementMap) -> Result<KeyspaceEntry, MapError> {
-    create_system_among(map, |_| true)
-}
-
-/// Like `create_among`, for the system keyspace.
-///
-/// # Errors
-/// See `create_system`.
 pub fn create_system_among(
     map: &PlacementMap,
     is_eligible: impl Fn(ReplicaId) -> bool,

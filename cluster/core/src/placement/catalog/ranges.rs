@@ -22,7 +22,7 @@ pub const RANGE_TOTAL_MAX: usize = 256;
 /// Maximum size of the key at which a range begins, in bytes.
 pub const SPLIT_KEY_SIZE_MAX: usize = 1024;
 /// The default size above which a range splits, in bytes.
-pub const SPLIT_SIZE_DEFAULT: u64 = 256 << 20;
+pub(crate) const SPLIT_SIZE_DEFAULT: u64 = 256 << 20;
 /// The smallest such size, apart from 0.
 pub const SPLIT_SIZE_MIN: u64 = 1024;
 

@@ -200,7 +200,7 @@ fn a_multi_master_shard_keeps_its_previous_replicas_until_the_move_is_finished()
 #[test]
 fn the_system_keyspace_has_no_name_or_number_for_clients_and_is_permanent() {
     let mut map = upgraded(4);
-    let system = plan::create_system(&map).expect("valid");
+    let system = plan::create_system_among(&map, |_| true).expect("valid");
     apply(&mut map, Change::Create(system.clone())).expect("valid");
     let catalog = map.catalog();
     assert_eq!(catalog.system(), Some(&system));
@@ -208,7 +208,7 @@ fn the_system_keyspace_has_no_name_or_number_for_clients_and_is_permanent() {
     assert_eq!(create(&mut map, "first", Mode::Paxos).number, NUMBER_MIN);
 
     assert!(plan::create(&map, SYSTEM_NAME, Mode::Paxos, &KeyspaceOptions::default()).is_err());
-    let second = plan::create_system(&map).expect("valid");
+    let second = plan::create_system_among(&map, |_| true).expect("valid");
     assert!(apply(&mut map, Change::Create(second)).is_err());
     assert!(apply(&mut map, Change::Drop(system.id)).is_err());
 

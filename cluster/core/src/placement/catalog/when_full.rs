@@ -33,7 +33,7 @@ impl WhenFull {
     ///
     /// # Errors
     /// It does not.
-    pub fn check_mode(mode: Mode) -> Result<(), MapError> {
+    pub(crate) fn check_mode(mode: Mode) -> Result<(), MapError> {
         match mode {
             Mode::Paxos | Mode::Raft => Ok(()),
             Mode::MultiMaster => Err(invalid(

@@ -36,7 +36,7 @@ pub(super) const LOG: &[Figure] = &[
         .gauge("evenkeel_index_bytes", "Memory used by the index of the default keyspace."),
     field("shelved_keys", Number(|it| it.status.key_spill.keys))
         .gauge("evenkeel_spilled_keys", "Keys spilled to disk."),
-    field("shelves_left", Number(|it| it.status.key_spill.shelves_left))
+    field("shelves_left", Number(|it| it.status.key_spill.free_entries))
         .gauge("evenkeel_spill_table_free_entries", "Free entries in the spill table."),
     field("shelved_record_reads", Number(|it| it.status.key_spill.record_reads))
         .counter("evenkeel_spill_record_reads_total", "Disk reads that reloaded individual spilled keys."),

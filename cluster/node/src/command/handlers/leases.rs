@@ -94,7 +94,7 @@ impl<'a> Invocation<'a> {
 
     /// Returns the key of a `GETLEASE` without `REFRESH` and `TICKET`.
     #[inline]
-    pub fn as_plain_lease(&self) -> Option<&'a [u8]> {
+    pub(crate) fn as_plain_lease(&self) -> Option<&'a [u8]> {
         self.has(PLAIN_LEASE).then(|| self.arguments.get(1))?
     }
 }

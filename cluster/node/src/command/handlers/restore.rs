@@ -76,7 +76,7 @@ struct Loaded {
 }
 
 /// Returns the value of the chunk with this key.
-pub type ReadChunk<'f> = dyn Fn(&[u8]) -> Option<Vec<u8>> + 'f;
+pub(crate) type ReadChunk<'f> = dyn Fn(&[u8]) -> Option<Vec<u8>> + 'f;
 
 impl Head {
     /// `rest` are the ranks of the elements in this part and after it.

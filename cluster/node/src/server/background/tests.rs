@@ -24,8 +24,11 @@ fn the_periodic_task_evicts_to_a_lower_budget_and_writes_go_on() {
             let slot = evenkeel_core::placement::slots::slot(key.as_bytes());
             node.cache.put(slot, key.as_bytes(), value.as_bytes(), 0);
         }
-        node.set_memory_budget(KEYSPACE_DEFAULT, LOW_BYTES);
-        node.set_memory_budget(KEYSPACE_CACHE, LOW_BYTES);
+        for keyspace in [KEYSPACE_DEFAULT, KEYSPACE_CACHE] {
+            node.context.settings().configure(keyspace, |it| it.budget = Some(LOW_BYTES));
+        }
+        node.storage.apply_settings();
+        node.cache.apply_settings();
         for store in [node.storage.store(), node.cache.store()] {
             assert_eq!((store.memory_bytes_max(), store.stats().evicted), (LOW_BYTES, 0));
         }

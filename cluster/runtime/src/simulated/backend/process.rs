@@ -20,11 +20,6 @@ pub fn fail_now(reason: String) -> ! {
     std::panic::resume_unwind(Box::new(ProcessFailed))
 }
 
-/// The same as `fail_now`. The supervisor is not told that a restart cannot help.
-pub fn give_up(reason: String) -> ! {
-    fail_now(reason)
-}
-
 /// Like `fail_now`. The supervisor gets the error from `Failure::error`.
 pub fn fail_with(error: impl Error + 'static) -> ! {
     let reason = error.to_string();
@@ -32,7 +27,7 @@ pub fn fail_with(error: impl Error + 'static) -> ! {
     fail_now(reason)
 }
 
-/// The same as `fail_with`.
+/// The same as `fail_with`. The supervisor is not told that a restart cannot help.
 pub fn give_up_with(error: impl Error + 'static) -> ! {
     fail_with(error)
 }

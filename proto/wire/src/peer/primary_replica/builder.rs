@@ -99,9 +99,8 @@ impl FrameBuilder {
         FrameBuilder::new(RESPONSES, &Responses { run_id, ..Responses::default() })
     }
 
-    /// Adds a `Request` to a `Requests` frame.
-    #[inline]
-    pub fn add_request(
+    #[cfg(test)]
+    pub(crate) fn add_request(
         &mut self,
         id: u64,
         keyspace: u16,
@@ -112,7 +111,7 @@ impl FrameBuilder {
         self.add_encoded_request(id, keyspace, shard, epoch, &work.0);
     }
 
-    /// Like `add_request`, for the bytes of an `EncodedWork`.
+    /// Adds a `Request` with the bytes of an `EncodedWork` to a `Requests` frame.
     #[inline]
     pub fn add_encoded_request(
         &mut self,

@@ -9,7 +9,7 @@ impl DiskImage {
     /// Returns a written block of the area other than the one at `offset`, for a misdirected read.
     /// The block at `offset` is excluded because its durable contents may be older than the last
     /// write, which no reader could detect.
-    pub fn another_block(
+    pub(crate) fn another_block(
         &self,
         area: Area,
         offset: u64,
@@ -23,7 +23,7 @@ impl DiskImage {
 
     /// Returns the block at `offset` as it was before its last write, provided that later writes
     /// make the missing write detectable.
-    pub fn earlier_block(&self, area: Area, offset: u64) -> Option<[u8; BLOCK_SIZE]> {
+    pub(crate) fn earlier_block(&self, area: Area, offset: u64) -> Option<[u8; BLOCK_SIZE]> {
         let area_image = self.areas.get(&area)?;
         let block = offset / BLOCK_SIZE as u64;
         let is_detectable =

@@ -89,20 +89,20 @@ impl PartBuilder {
     }
 
     /// Adds an entry to a stream. Each field is followed by its value.
-    pub fn add_entry(&mut self, id: EntryId, fields: &[Vec<u8>]) {
+    pub(crate) fn add_entry(&mut self, id: EntryId, fields: &[Vec<u8>]) {
         self.state.last_id = Id::new(id.0, id.1);
         self.push(Entry::export(self.state.last_id, fields.iter().map(Vec::as_slice)));
     }
 
     /// Sets what `XSETID` sets, after all entries.
-    pub fn set_ids(&mut self, last: EntryId, added_count: u64, max_deleted: EntryId) {
+    pub(crate) fn set_ids(&mut self, last: EntryId, added_count: u64, max_deleted: EntryId) {
         [self.state.last_id, self.state.max_deleted_id] =
             [last, max_deleted].map(|it| Id::new(it.0, it.1));
         self.state.added_count = added_count;
     }
 
     /// Adds a consumer group to a stream.
-    pub fn add_group(&mut self, name: Vec<u8>, last: EntryId, read_count: Option<u64>) {
+    pub(crate) fn add_group(&mut self, name: Vec<u8>, last: EntryId, read_count: Option<u64>) {
         let number = self.state.next_number();
         let last_id = Id::new(last.0, last.1);
         self.group = Group { name: name.into(), number, last_id, read_count };
@@ -117,7 +117,7 @@ impl PartBuilder {
     }
 
     /// Adds a pending entry to the latest consumer.
-    pub fn add_pending(&mut self, id: EntryId, delivered_ms: u64, delivery_count: u64) {
+    pub(crate) fn add_pending(&mut self, id: EntryId, delivered_ms: u64, delivery_count: u64) {
         let pending = self.consumer.delivery(Id::new(id.0, id.1), delivered_ms, delivery_count);
         pending.export(&self.group).into_iter().for_each(|it| self.push(it));
     }
