@@ -148,6 +148,8 @@ pub(crate) struct World {
     /// The hosts that operator requests were sent from.
     pub(crate) operators: RefCell<Vec<NodeId>>,
     first_failure: RefCell<Option<Failure>>,
+    /// When the latest check after healing has failed, and its last step.
+    pub(crate) failed_step: Cell<Option<(u64, String)>>,
     /// When a violation in the history first became visible to clients.
     pub(crate) known: Cell<Option<Duration>>,
     has_failed: Signal,
@@ -350,6 +352,7 @@ fn begin(plan: Plan, run_options: RunOptions) -> Rc<World> {
         completed_commands: RefCell::default(),
         operators: RefCell::default(),
         first_failure: RefCell::default(),
+        failed_step: Cell::default(),
         known: Cell::new(None),
         has_failed: Signal::default(),
         asks: Cell::new(true),

@@ -139,6 +139,15 @@ impl CommandLog {
         own.replies.is_none().then(|| own.request())
     }
 
+    /// Describes a host's latest pipeline and its result.
+    pub(crate) fn last_step_of(&self, host: NodeId) -> Option<String> {
+        let Exchange { origin, sent_ns, commands, replies, .. } =
+            self.exchanges.iter().rfind(|it| it.host == host)?;
+        let result = replies.as_ref().map_or("no reply", |(_, text)| text);
+        let node = node_name(origin.node);
+        Some(format!("`{commands}` on {node} at {}, with {result}", seconds(*sent_ns)))
+    }
+
     /// Returns the number of pipelines that were answered.
     pub(crate) fn answered_count(&self) -> u64 {
         self.exchanges.iter().filter(|exchange| exchange.replies.is_some()).count() as u64

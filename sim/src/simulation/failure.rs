@@ -169,8 +169,12 @@ impl World {
         let faults = notes.iter().flat_map(|notes| notes.iter()).filter(|note| is_shown(note));
         let faults = faults.map(|note| names.substitute(note));
         let events = self.events.try_borrow().map(|events| events.around(focus, &names));
+        let claim = match self.failed_step.take().filter(|it| it.0 == simulated::now_ns()) {
+            Some((_, step)) => format!("{}; the check's last step was {step}", failure.claim),
+            None => failure.claim,
+        };
         *first_failure = Some(Failure {
-            claim: names.substitute(&failure.claim),
+            claim: names.substitute(&claim),
             at_s: now_s(),
             faults: faults.collect(),
             events: events.unwrap_or_default(),

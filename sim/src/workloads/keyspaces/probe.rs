@@ -21,7 +21,8 @@ use crate::workloads::requests::Command;
 
 pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
-/// Runs `work` on a new client host, and returns whether it returned true within `SERVE_TIMEOUT`.
+/// Runs `work` on a new client host, and returns whether it returned true within `SERVE_TIMEOUT`. If not, a failure
+/// that is reported at once names the host's last step.
 pub(crate) async fn run<F>(simulation: &World, work: impl Fn() -> F + Send + Sync + 'static) -> bool
 where
     F: Future<Output = bool> + 'static,
@@ -50,7 +51,11 @@ where
     while simulated::is_running(host) {
         simulated::sleep_true(Duration::from_millis(5)).await;
     }
-    simulation.keyspaces.borrow().has_passed
+
+    let has_passed = simulation.keyspaces.borrow().has_passed;
+    let last_step = simulation.command_log.borrow().last_step_of(host).filter(|_| !has_passed);
+    simulation.failed_step.set(last_step.map(|step| (simulated::now_ns(), step)));
+    has_passed
 }
 
 pub(crate) struct Probe<'a> {
