@@ -157,6 +157,10 @@ impl Operation {
         if covers_keyspace(command) {
             return self.parts_of_listing(history, (command, outcome), tolerance);
         }
+        if name_of(command) == "xreadgroup" && self.ended_ns.is_some() {
+            let early = self.early_consumers(command);
+            return early.into_iter().chain([self]).collect();
+        }
         let tags = BTreeSet::from_iter(self.keys.iter().map(|key| hash_tag(key, tolerance)));
         if 1 < tags.len() && BLOCKING_POPS.contains(&name_of(command)) {
             return self.parts_of_blocking_pop(command, outcome).unwrap_or_else(|| vec![self]);
@@ -181,6 +185,30 @@ impl Operation {
             Operation { steps, keys: [words[0].clone()].into(), after: Vec::new(), ..self }
         };
         command[1..].chunks(width).enumerate().map(part).collect()
+    }
+
+    /// Returns the optional first effects of an `XREADGROUP` with `BLOCK`: it creates its consumers when it blocks,
+    /// whatever ends the wait.
+    fn early_consumers(&self, command: &Command) -> Vec<Operation> {
+        let position =
+            |keyword: &[u8]| command.iter().position(|it| it.eq_ignore_ascii_case(keyword));
+        let group = position(b"GROUP").filter(|_| position(b"BLOCK").is_some());
+        let Some(names) = group.and_then(|index| command.get(index + 1..index + 3)) else {
+            return Vec::new();
+        };
+
+        let part = |key: &Vec<u8>| {
+            let head = [b"XGROUP".to_vec(), b"CREATECONSUMER".to_vec(), key.clone()];
+            let steps = vec![([&head, names].concat(), Outcome::Unknown)];
+            Operation {
+                steps,
+                keys: [key.clone()].into(),
+                ended_ns: None,
+                after: Vec::new(),
+                ..*self
+            }
+        };
+        self.keys.iter().map(part).collect()
     }
 
     /// Returns a pop for each key up to the one in the reply. All but the last have found nothing.

@@ -34,6 +34,7 @@ fn reply_of(text: &str) -> Reply {
     match text {
         "OK" | "QUEUED" => Reply::Simple(text.to_owned()),
         "nil" => Reply::Null,
+        "NOGROUP" => Reply::Error("NOGROUP No such key or consumer group".to_owned()),
         _ if text.starts_with('[') => list_of(&mut text[1..text.len() - 1].split_whitespace()),
         _ => text.parse().map_or(Reply::Bulk(text.trim_matches('\'').into()), Reply::Integer),
     }
@@ -217,4 +218,16 @@ fn a_write_that_changes_nothing_need_not_free_a_hash_whose_fields_have_expired()
     };
     assert!(exists("1 22 23 EXISTS k -> 1") && exists("1 22 23 EXISTS k -> 0"));
     assert!(!exists("1 22 23 HLEN k -> 1"));
+}
+
+#[test]
+fn a_blocked_reader_keeps_its_consumer_when_another_stream_ends_the_wait() {
+    let with = |options: &str, count: u32| {
+        let read = format!("1 2 9 XREADGROUP GROUP g c {options}STREAMS a b > > -> NOGROUP");
+        let creation = format!("2 10 11 XGROUP CREATECONSUMER a g c -> {count}");
+        let groups = "1 0 1 XGROUP CREATE a g 0 MKSTREAM -> OK; XGROUP CREATE b g 0 MKSTREAM -> OK";
+        is_linearizable(&[groups, &read, "2 4 5 DEL b -> 1", &creation])
+    };
+    assert!(with("BLOCK 0 ", 0) && with("BLOCK 0 ", 1));
+    assert!(!with("", 0) && with("", 1));
 }
