@@ -425,6 +425,8 @@ planted_bugs! {
     RefusingKeyspaceEvicted => "node/refusing-keyspace-evicted",
     /// A full replica asks for eviction only in the shards that it leads.
     FullFollowerSilent => "node/full-follower-silent",
+    /// A follower whose device is full has the others evict until it has room, however little that is.
+    FullDeviceEmptiesCache => "node/full-device-empties-cache",
 
     // Pub/sub and client tracking
     /// An in-memory keyspace does not report the keys that expire or are evicted.
@@ -463,6 +465,10 @@ planted_bugs! {
     ForwardedRequestRepeated => "node/forwarded-request-repeated",
     /// A primary removes a replica that only it suspects.
     HealthyReplicaRemoved => "core/healthy-replica-removed",
+    /// A new primary gives up a replica of the handover before their broken link is relayed.
+    RelayNotAwaited => "core/relay-not-awaited",
+    /// A replica discards its copy if the map names its node's earlier process as the successor.
+    EarlierProcessSucceeds => "core/earlier-process-succeeds",
     /// A replica keeps no receipts, so it executes a repeated write again after its promotion.
     ReceiptNotReplicated => "node/receipt-not-replicated",
     /// A node lets the primaries drop the receipt of a write that it is still repeating.

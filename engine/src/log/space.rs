@@ -74,6 +74,11 @@ impl Engine {
         self.segments.capacity(self.disk_io.disk.available_bytes())
     }
 
+    /// Returns whether the device leaves the log fewer segments than the smallest size limit would.
+    pub fn is_device_too_small(&self) -> bool {
+        self.segments.is_device_too_small(self.disk_io.disk.available_bytes())
+    }
+
     /// Returns the size limit in bytes, or 0 if there is none.
     pub fn size_max(&self) -> u64 {
         self.segments.size_max()

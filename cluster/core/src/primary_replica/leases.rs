@@ -17,6 +17,7 @@ use super::{Effect, Process};
 use crate::consensus::{Micros, ReplicaId};
 use crate::paxos::timing::Timing;
 use crate::placement::PlacementMap;
+use crate::planted::PlantedBug;
 
 /// A heartbeat is sent at least once in this many ticks. A lease is as many times `Timing::lease`.
 const TICKS_PER_HEARTBEAT: u64 = 2;
@@ -26,6 +27,9 @@ const PATIENCE_TIMEOUTS: u64 = 8;
 
 /// A node that has saved its copies is given up after this many times that patience.
 const RESTART_PATIENCES: u64 = 4;
+
+/// A broken link carries heartbeats again after at most this long, through a relay. It does not depend on `Timing`.
+const RELAY_DELAY_MAX: Micros = Micros(3_500_000);
 
 /// In `Heartbeat::suspects`, stands for `Status::has_saved_copies`. No member has this id, and
 /// peers of release 0.5.0 send it so.
@@ -154,6 +158,14 @@ impl Leases {
     /// Returns for how long a copy is worth a delay of the shard's requests.
     pub(super) fn patience(&self) -> Micros {
         Micros(PATIENCE_TIMEOUTS * self.failure_timeout().0)
+    }
+
+    /// Like `patience`, for a wait that only a heartbeat of a node can end. If a third node reaches it, it begins once
+    /// the link has been relayed.
+    pub(super) fn patience_for_heartbeat(&self, node: ReplicaId, now: Micros) -> Micros {
+        let is_relayable =
+            self.intermediary_for(node, now).is_some() && !PlantedBug::RelayNotAwaited.is_planted();
+        self.patience().plus(if is_relayable { RELAY_DELAY_MAX } else { Micros(0) })
     }
 
     #[inline]

@@ -62,8 +62,9 @@ impl Replicator {
                 let node = follower.node;
                 let status = self.leases.status(follower.node, now);
                 let knows = epoch <= status.map_epoch;
-                let is_given_up = status.has_failed
-                    || self.leases.is_silent_for(node, self.leases.patience(), now);
+                let patience = self.leases.patience_for_heartbeat(node, now);
+                let is_given_up =
+                    status.has_failed || self.leases.is_silent_for(node, patience, now);
                 // A restored copy has neither receipts nor intents.
                 let is_incomplete = status.lacks_copies || status.has_saved_copies;
                 if is_given_up || knows && is_incomplete {
@@ -109,6 +110,7 @@ impl Replicator {
             let is_replica = epoch == primary.epoch && (shard.replicas.contains(me) || is_stopping);
             let is_kept = match self.restored.contains(id) {
                 true => self.counts_restored_copy(primary, copy),
+                false if self.succeeds_earlier_process(id, primary, epoch) => true,
                 false => is_replica || primary.in_sync.contains(me),
             };
             if is_kept {

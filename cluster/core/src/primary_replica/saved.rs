@@ -12,6 +12,7 @@ use alloc::vec::Vec;
 use super::{Effect, Process, Replicator};
 use crate::consensus::Micros;
 use crate::placement::catalog::{Primary, ShardId};
+use crate::planted::PlantedBug;
 use crate::probes::Probe;
 
 /// What the core needs to know about the saved keys of a process.
@@ -114,6 +115,24 @@ impl Replicator {
         let was_promoted = primary.run_id == self.restored.run_id && primary.inherited_epoch != 0;
         primary.in_sync.contains(self.me.node)
             || primary.node == self.me.node && (is_same_term || was_promoted)
+    }
+
+    /// Returns whether the map has promoted an earlier process of this node since the epoch of this one's copy,
+    /// because the proposer had not heard of the restart. That process has never served, so the copy then counts as one
+    /// that it has saved.
+    pub(super) fn succeeds_earlier_process(
+        &mut self,
+        id: ShardId,
+        primary: &Primary,
+        epoch: u64,
+    ) -> bool {
+        let is_promoted = primary.node == self.me.node && primary.inherited_epoch != 0;
+        let succeeds = is_promoted
+            && !self.me.is(primary)
+            && epoch < primary.epoch
+            && !PlantedBug::EarlierProcessSucceeds.is_planted();
+        self.restored.shards.extend(succeeds.then_some(id));
+        succeeds
     }
 
     /// Forgets the restored shards that the node no longer holds as such.

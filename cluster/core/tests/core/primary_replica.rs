@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use evenkeel_core::consensus::{Configuration, Micros, ReplicaId};
 use evenkeel_core::paxos::timing::Timing;
 use evenkeel_core::placement::catalog::{
-    CatalogCommand, Change, KeyspaceId, ShardId, VERSION_SUPPORTED,
+    CatalogCommand, Change, KeyspaceId, Primary, ShardId, VERSION_SUPPORTED,
 };
 use evenkeel_core::placement::{NodeInfo, PlacementMap};
 use evenkeel_core::primary_replica::{Ack, Batch, Effect, Heartbeat, Input, Process, Replicator};
@@ -511,4 +511,31 @@ fn the_loss_of_many_nodes_takes_few_changes_of_the_map() {
         model.map.catalog().shards().flat_map(|it| &it.2.primary).flat_map(|it| &it.in_sync.voters);
     assert!(listed.all(|it| lost.clone().all(|node| model.nodes[node].process.node != *it)));
     assert!(model.map.epoch() <= epoch + 5, "{} changes", model.map.epoch() - epoch);
+}
+
+#[test]
+fn a_replica_keeps_its_copy_when_its_earlier_process_is_promoted() {
+    let mut model = Model::new(1, 3);
+    model.run(2 * STEPS_PER_SECOND);
+    let earlier = model.nodes[1].process;
+    model.restart(1);
+    model.run(2 * STEPS_PER_SECOND);
+    model.write_all();
+
+    let shards = model.map.catalog().shards();
+    let primaries = shards.filter_map(|(id, _, shard)| Some((id, shard.primary.as_ref()?)));
+    let promote = |(id, old): (ShardId, &Primary)| {
+        let Process { node, run_id } = earlier;
+        let epoch = model.map.epoch() + 1;
+        let in_sync = Configuration { voters: Vec::new() };
+        (id, Primary { node, run_id, epoch, inherited_epoch: old.epoch, in_sync })
+    };
+    let changes =
+        Vec::from_iter(primaries.filter(|it| it.1.in_sync.contains(earlier.node)).map(promote));
+    assert!(changes.iter().any(|(id, _)| u64::from(id.shard) < USED_SHARD_COUNT));
+    model.change(Change::SetPrimaries(changes));
+
+    model.run(2 * STEPS_PER_SECOND);
+    model.assert_is_settled();
+    model.assert_all_values_are_served();
 }

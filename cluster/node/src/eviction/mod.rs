@@ -24,6 +24,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use evenkeel_core::placement::catalog::KeyspaceId;
+use evenkeel_core::planted::PlantedBug;
 use evenkeel_engine::store::EvictionPolicy;
 use evenkeel_runtime as runtime;
 
@@ -130,6 +131,7 @@ impl Evictor {
             gauge.set_log_unordered(candidates.are_unordered());
 
             let held_groups = || self.held_groups(&caches);
+            gauge.set_ignores_disk(self.follows_without_room(held_groups));
             let shortage = gauge.measure(self.requests.freed(), || held_groups().len());
             read_ages.update(&self.storage, &caches, &shortage);
             write_times.update(runtime::clock::monotonic_us(), || {
@@ -223,6 +225,14 @@ impl Evictor {
             candidates.note_gain();
         }
         evicted_count != 0
+    }
+
+    /// Returns whether this node leads no cache, and its device has room for almost nothing. It then counts as
+    /// failed, because the others would have to empty their caches for it.
+    fn follows_without_room(&self, held_groups: impl FnOnce() -> Vec<u32>) -> bool {
+        self.storage.engine().is_device_too_small()
+            && !held_groups().iter().any(|group| self.groups.get(*group).is_leader())
+            && !PlantedBug::FullDeviceEmptiesCache.is_planted()
     }
 
     fn mark_of(&self, group: u32) -> Mark {

@@ -69,6 +69,8 @@ pub(super) struct Gauge<'a> {
     quota: &'a Quota,
     caches: &'a Caches,
     target_percent: u64,
+    /// The disk asks for no eviction.
+    ignores_disk: bool,
     no_space: Persistence,
     no_space_to_follow: Persistence,
     no_memory: BTreeMap<KeyspaceId, Persistence>,
@@ -134,6 +136,7 @@ impl<'a> Gauge<'a> {
             quota,
             caches,
             target_percent: TARGET_PERCENT,
+            ignores_disk: false,
             no_space: Persistence::default(),
             no_space_to_follow: Persistence::default(),
             no_memory: BTreeMap::new(),
@@ -142,6 +145,10 @@ impl<'a> Gauge<'a> {
 
     pub(super) fn set_log_unordered(&mut self, is_unordered: bool) {
         self.target_percent = if is_unordered { UNORDERED_TARGET_PERCENT } else { TARGET_PERCENT };
+    }
+
+    pub(super) fn set_ignores_disk(&mut self, ignores_disk: bool) {
+        self.ignores_disk = ignores_disk;
     }
 
     /// `freed` is what each keyspace is about to lose. `shard_count` returns the number of this node's replicas.
@@ -159,7 +166,9 @@ impl<'a> Gauge<'a> {
             disk_bytes = disk_bytes.max(disk.used.saturating_sub(bytes_max));
         }
         // The ends of segments are unused with large values, and the index takes space with small ones.
-        let is_stuck = self.quota.is_exhausted() && self.storage.engine().retired_count() == 0;
+        let is_stuck = !self.ignores_disk
+            && self.quota.is_exhausted()
+            && self.storage.engine().retired_count() == 0;
         if self.no_space.has_lasted(is_stuck && self.quota.is_low_on_space()) {
             disk_bytes = disk_bytes.max(2 * self.storage.engine().segment_size());
             shortage.level = shortage.level.max(Level::Urgent);
@@ -210,7 +219,7 @@ impl<'a> Gauge<'a> {
     /// Returns the bytes that the caches may have on this node, about once a second while it lacks the space to
     /// follow its leaders.
     pub(super) fn capacity_to_report(&mut self) -> Option<u64> {
-        let is_blocked = !self.quota.has_space_for_put();
+        let is_blocked = !self.ignores_disk && !self.quota.has_space_for_put();
         self.no_space_to_follow.has_lasted(is_blocked).then(|| self.disk().part(TARGET_PERCENT))
     }
 
@@ -219,7 +228,8 @@ impl<'a> Gauge<'a> {
         let engine = self.storage.engine();
         let kept = self.storage.all_stores().live_total().bytes - used
             + RESERVED_SEGMENTS * engine.segment_size();
-        Fill { used, capacity: engine.capacity().unwrap_or(u64::MAX).saturating_sub(kept) }
+        let capacity = engine.capacity().filter(|_| !self.ignores_disk);
+        Fill { used, capacity: capacity.unwrap_or(u64::MAX).saturating_sub(kept) }
     }
 
     /// Caches that share the memory pool count together, or each would take most of what the others leave.

@@ -23,12 +23,26 @@ impl Segments {
 
     /// See `Engine::capacity`. `available` is the free space of the device.
     pub(in crate::log) fn capacity(&self, available: Option<u64>) -> Option<u64> {
+        let limit = (self.size_max != 0).then_some(self.size_max);
+        let bytes = self.on_device(available).into_iter().chain(limit).min()?;
+        Some(bytes.saturating_sub(self.withheld()))
+    }
+
+    /// See `Engine::is_device_too_small`.
+    pub(in crate::log) fn is_device_too_small(&self, available: Option<u64>) -> bool {
+        let least = SEGMENT_COUNT_MIN * self.size_new + self.withheld();
+        self.on_device(available).is_some_and(|bytes| bytes < least)
+    }
+
+    /// Returns the bytes of segments that the device can hold, if that is known.
+    fn on_device(&self, available: Option<u64>) -> Option<u64> {
         // The reading may be older than the failure.
         let available = if self.is_disk_full { Some(0) } else { available };
-        let on_device = available.map(|available| self.bytes().saturating_add(available));
-        let limit = (self.size_max != 0).then_some(self.size_max);
-        let withheld = self.reserve.as_ref().map_or(0, Reserve::withheld);
-        Some(on_device.into_iter().chain(limit).min()?.saturating_sub(withheld))
+        available.map(|available| self.bytes().saturating_add(available))
+    }
+
+    fn withheld(&self) -> u64 {
+        self.reserve.as_ref().map_or(0, Reserve::withheld)
     }
 
     /// Returns the bytes in unallocated segments and in segments that can still be created, or
@@ -45,7 +59,7 @@ impl Segments {
     pub(in crate::log) fn free_space(&self) -> u64 {
         match self.usable_space() {
             u64::MAX => u64::MAX,
-            usable => usable.saturating_sub(self.reserve.as_ref().map_or(0, Reserve::withheld)),
+            usable => usable.saturating_sub(self.withheld()),
         }
     }
 
