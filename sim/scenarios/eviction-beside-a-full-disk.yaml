@@ -1,4 +1,4 @@
-about: One replica's disk is full while others are cut off in turn, and a cache on disk keeps its newest keys.
+about: One replica's disk is full while others are cut off, and a cache on disk keeps its newest keys.
 nodes: 5
 lasts: 6s
 clients: 1

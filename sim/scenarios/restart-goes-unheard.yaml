@@ -1,4 +1,4 @@
-about: One node misses the restart of a replica and appoints its earlier process, and the replica keeps its copy.
+about: One node misses a replica's restart and promotes its earlier process, and the copy is kept.
 nodes: 5
 lasts: 4s
 clients: 1

@@ -83,7 +83,7 @@ fn the_destination_decides_how_much_may_be_written() {
         let lines = Vec::from_iter((0..count).map(|at| format!("EXPIRE {} 9", at % key_count)));
         !evaluate(&lines, destination).0.is_error()
     };
-    assert_eq!(ALL.map(|it| accepts(12, 12, it)), [true, false, false]);
+    assert_eq!(ALL.map(|it| accepts(40, 40, it)), [true, false, false]);
     assert_eq!(ALL.map(|it| accepts(4, 4, it)), [true, false, true]);
     assert_eq!(ALL.map(|it| accepts(80, 1, it)), [true, false, true]);
     assert_eq!(ALL.map(|it| accepts(80, 80, it)), [false; 3]);
