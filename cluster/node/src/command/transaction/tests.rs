@@ -85,7 +85,7 @@ fn the_destination_decides_how_much_may_be_written() {
     };
     assert_eq!(ALL.map(|it| accepts(40, 40, it)), [true, false, false]);
     assert_eq!(ALL.map(|it| accepts(4, 4, it)), [true, false, true]);
-    assert_eq!(ALL.map(|it| accepts(80, 1, it)), [true, false, true]);
+    assert_eq!(ALL.map(|it| accepts(80, 1, it)), [true; 3]);
     assert_eq!(ALL.map(|it| accepts(80, 80, it)), [false; 3]);
     assert!(accepts(80, 80, Destination::Memory { budget: 100 << 20 }));
 }
