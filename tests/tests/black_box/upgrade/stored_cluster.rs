@@ -133,11 +133,14 @@ fn the_cluster_of_each_release_opens_whole_after_a_crash_and_without_one_node() 
             nodes.wait_for_log(1, RAISING);
             assert!(Resp::connect(port).is_err());
 
-            // Both crash, before the raise is committed or while it spreads.
-            let second = nodes.start_node(2);
+            drop(first);
+
+            // The others crash before the raise is committed or while it spreads. Node 1 would lose its disk tier if
+            // it were opening it just then, as in any start.
+            let others = [2, 3].map(|node| nodes.start_node(node));
             let is_early = release.version.is_multiple_of(2);
-            nodes.wait_for_log(2, if is_early { RAISING } else { "placement map" });
-            drop((first, second));
+            nodes.wait_for_log(3, if is_early { RAISING } else { "placement map" });
+            drop(others);
             first = nodes.start_node(1);
         }
 
