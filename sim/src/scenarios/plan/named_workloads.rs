@@ -234,6 +234,7 @@ impl NamedWorkload {
             Orderings,
             PubSub,
             RedisPort,
+            Sequences,
             Swaps,
             Tracking,
             TypedClients,
