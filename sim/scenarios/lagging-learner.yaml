@@ -1,4 +1,4 @@
-about: A shard and a full cache move to a node whose disk stalls, and no client waits for that learner.
+about: A shard and a full cache move to a node whose disk stalls, and `default` keeps serving.
 nodes: 4
 lasts: 12s
 clients: 4

@@ -160,8 +160,8 @@ impl Leases {
         Micros(PATIENCE_TIMEOUTS * self.failure_timeout().0)
     }
 
-    /// Like `patience`, for a wait that only a heartbeat of a node can end. If a third node reaches it, it begins once
-    /// the link has been relayed.
+    /// Returns how long to wait for a node's heartbeat: `patience`, plus the time to set up a relay if a third node
+    /// still reaches it.
     pub(super) fn patience_for_heartbeat(&self, node: ReplicaId, now: Micros) -> Micros {
         let is_relayable =
             self.intermediary_for(node, now).is_some() && !PlantedBug::RelayNotAwaited.is_planted();

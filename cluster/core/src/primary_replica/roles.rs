@@ -110,8 +110,11 @@ impl Replicator {
             let is_replica = epoch == primary.epoch && (shard.replicas.contains(me) || is_stopping);
             let is_kept = match self.restored.contains(id) {
                 true => self.counts_restored_copy(primary, copy),
-                false if self.succeeds_earlier_process(id, primary, epoch) => true,
-                false => is_replica || primary.in_sync.contains(me),
+                false => {
+                    self.adopt_for_earlier_process(id, primary, epoch)
+                        || is_replica
+                        || primary.in_sync.contains(me)
+                }
             };
             if is_kept {
                 self.copies.insert(id, (Process::of(primary), primary.epoch));

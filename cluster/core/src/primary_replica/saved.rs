@@ -117,22 +117,21 @@ impl Replicator {
             || primary.node == self.me.node && (is_same_term || was_promoted)
     }
 
-    /// Returns whether the map has promoted an earlier process of this node since the epoch of this one's copy,
-    /// because the proposer had not heard of the restart. That process has never served, so the copy then counts as one
-    /// that it has saved.
-    pub(super) fn succeeds_earlier_process(
+    /// Treats a copy of `epoch` as restored if the map has since promoted an earlier process of this node, and returns
+    /// whether it did. The proposer had missed the restart. That process never served, so the copy has every write.
+    pub(super) fn adopt_for_earlier_process(
         &mut self,
         id: ShardId,
         primary: &Primary,
         epoch: u64,
     ) -> bool {
         let is_promoted = primary.node == self.me.node && primary.inherited_epoch != 0;
-        let succeeds = is_promoted
+        let is_adopted = is_promoted
             && !self.me.is(primary)
             && epoch < primary.epoch
             && !PlantedBug::EarlierProcessSucceeds.is_planted();
-        self.restored.shards.extend(succeeds.then_some(id));
-        succeeds
+        self.restored.shards.extend(is_adopted.then_some(id));
+        is_adopted
     }
 
     /// Forgets the restored shards that the node no longer holds as such.
