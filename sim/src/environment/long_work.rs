@@ -17,8 +17,10 @@ use crate::simulation::World;
 const AFTERMATH: Duration = Duration::from_millis(700);
 
 pub(super) async fn run(world: &Rc<World>, node: NodeIndex, pause: impl Future<Output = ()>) {
-    let changes =
-        || (world.invariants.borrow().elections(), probes::count(Probe::InSyncSetChanged));
+    // Drawn runs create and alter keyspaces, which changes in-sync sets too.
+    let set_count =
+        || world.plan.written.as_ref().map_or(0, |_| probes::count(Probe::InSyncSetChanged));
+    let changes = || (world.invariants.borrow().elections(), set_count());
     let watchdog = async {
         while let Some(interval) = runtime::watchdog::run_once(world.id(node)) {
             simulated::sleep_true(interval).await;
@@ -28,7 +30,6 @@ pub(super) async fn run(world: &Rc<World>, node: NodeIndex, pause: impl Future<O
     let before = changes();
     runtime::either(pause, watchdog).await;
     let is_work = |fault: &Fault| matches!(fault, Fault::Pause { .. } | Fault::PauseLeader { .. });
-    // Drawn runs always have stalls, and change their keyspaces too.
     if world.plan.faults.iter().all(|planned| is_work(&planned.fault))
         && !world.plan.knobs.has_workload(NamedWorkload::Stalls)
     {
