@@ -32,6 +32,9 @@ pub(super) struct Locks {
     /// The reserved hash slots in which reads wait too, with their holders. See `block_reads`.
     read_blocks: BTreeMap<u16, TransactionId>,
     pause: Option<Pause>,
+    /// Writes have waited for the last pause. The next one begins only after a commit or a tick, so that a series
+    /// of pauses cannot starve them.
+    is_turn_of_writes: bool,
     released: VecDeque<TransactionId>,
     /// An intent may stay for long, so holding back new transactions would not empty the shard.
     has_old_intent: bool,
@@ -70,6 +73,8 @@ pub(super) enum Need {
     /// The shard has no intents and no read blocks. New transactions wait meanwhile.
     NoIntents,
     NoPause,
+    /// Like `NoPause`, for a request that begins one. It lets the waiting writes go first.
+    NextPause,
 }
 
 impl Locks {
@@ -107,6 +112,7 @@ impl Locks {
                     && self.read_blocks.is_empty()
             }
             Need::NoPause => self.pause.is_none(),
+            Need::NextPause => self.pause.is_none() && !self.is_turn_of_writes,
         }
     }
 
@@ -180,7 +186,8 @@ impl Locks {
         match &mut self.pause {
             _ if self.released.contains(&id) => (),
             Some(pause) if pause.holder == id => pause.until_us = until_us,
-            Some(_) => return Some(Need::NoPause),
+            Some(_) => return Some(Need::NextPause),
+            None if self.is_turn_of_writes => return Some(Need::NextPause),
             None => self.pause = Some(Pause { holder: id, nonce: random_u64().max(1), until_us }),
         }
         None
@@ -200,7 +207,7 @@ impl Locks {
         self.released.truncate(RELEASED_COUNT_MAX - 1);
         self.released.push_front(id);
         self.reservations.retain(|_, reservation| reservation.holder != id);
-        self.pause.take_if(|pause| pause.holder == id);
+        self.end_pause_if(|pause| pause.holder == id);
         self.wake(applied);
     }
 
@@ -222,7 +229,8 @@ impl Locks {
 
     pub(super) fn on_applied(&mut self, applied: &Transactions, upto: LogIndex) {
         let count = self.proposed.partition_point(|(index, _)| *index <= upto);
-        if count == 0 {
+        let had_turn = std::mem::take(&mut self.is_turn_of_writes);
+        if count == 0 && !had_turn {
             return;
         }
         for (_, record) in self.proposed.drain(..count) {
@@ -238,8 +246,16 @@ impl Locks {
     pub(super) fn tick(&mut self, applied: &Transactions, has_old_intent: bool) {
         self.has_old_intent = has_old_intent;
         self.reservations.retain(|_, reservation| now().0 < reservation.until_us);
-        self.pause.take_if(|pause| pause.until_us <= now().0);
+        self.is_turn_of_writes = false;
+        self.end_pause_if(|pause| pause.until_us <= now().0);
         self.wake(applied);
+    }
+
+    fn end_pause_if(&mut self, has_ended: impl FnOnce(&mut Pause) -> bool) {
+        if self.pause.take_if(has_ended).is_some() {
+            let is_write = |need: &Need| matches!(need, Need::NoPause | Need::Reserve { .. });
+            self.is_turn_of_writes = self.waiters.iter().any(|(need, _)| is_write(need));
+        }
     }
 
     fn wake(&mut self, applied: &Transactions) {
@@ -299,7 +315,7 @@ mod tests {
         let applied = Transactions::default();
         let mut locks = Locks::default();
         assert_eq!(locks.pause(1, 0), None);
-        assert_eq!(locks.pause(2, 0), Some(Need::NoPause));
+        assert_eq!(locks.pause(2, 0), Some(Need::NextPause));
         assert!(
             !locks.allows(&applied, Need::Write(SLOT)) && locks.allows(&applied, Need::Read(SLOT))
         );
@@ -312,6 +328,26 @@ mod tests {
         assert!(locks.is_idle(&applied));
         locks.pause(1, 0);
         assert_ne!(locks.pause_nonce(1), first);
+    }
+
+    #[test]
+    fn the_writes_that_waited_for_a_pause_go_before_the_next_one() {
+        let applied = Transactions::default();
+        let mut locks = Locks::default();
+        locks.pause(1, u64::MAX);
+        let mut next_pause = locks.wait(Need::NextPause);
+        let mut write = locks.wait(Need::NoPause);
+        let is_woken = |waiter: &mut oneshot::Receiver<()>| {
+            waiter.try_recv() == Err(oneshot::error::TryRecvError::Closed)
+        };
+
+        locks.release(&applied, 1);
+        assert!(is_woken(&mut write) && !is_woken(&mut next_pause));
+        assert_eq!(locks.pause(2, u64::MAX), Some(Need::NextPause));
+
+        locks.on_applied(&applied, LogIndex(1));
+        assert!(is_woken(&mut next_pause));
+        assert_eq!(locks.pause(2, u64::MAX), None);
     }
 
     #[test]
