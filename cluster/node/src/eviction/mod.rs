@@ -23,6 +23,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
+use evenkeel_core::consensus::{Input, ReplicaId};
 use evenkeel_core::placement::catalog::KeyspaceId;
 use evenkeel_core::planted::PlantedBug;
 use evenkeel_engine::store::EvictionPolicy;
@@ -34,6 +35,7 @@ use self::requests::Requests;
 use self::shortage::{Gauge, Level, Shortage};
 use self::write_times::{Mark, WriteTimes};
 use crate::context::{DEFAULT_ID, NodeContext, keyspace_of};
+use crate::health::PeerHealth;
 use crate::placement::Placement;
 use crate::replication::Groups;
 use crate::router::GroupClient;
@@ -68,11 +70,13 @@ pub(crate) struct Evictor {
     placement: Rc<Placement>,
     groups: Rc<Groups>,
     snapshot_receiver: Rc<SnapshotReceiver>,
+    peer_health: Rc<PeerHealth>,
     requests: Rc<Requests>,
     is_running: Cell<bool>,
 }
 
 impl Evictor {
+    #[expect(clippy::too_many_arguments, reason = "one argument for each dependency")]
     pub(crate) fn new(
         context: &Rc<NodeContext>,
         storage: &Rc<Storage>,
@@ -81,6 +85,7 @@ impl Evictor {
         groups: &Rc<Groups>,
         snapshot_receiver: &Rc<SnapshotReceiver>,
         client: &Rc<GroupClient>,
+        peer_health: &Rc<PeerHealth>,
     ) -> Rc<Evictor> {
         Rc::new(Evictor {
             context: Rc::clone(context),
@@ -89,6 +94,7 @@ impl Evictor {
             placement: Rc::clone(placement),
             groups: Rc::clone(groups),
             snapshot_receiver: Rc::clone(snapshot_receiver),
+            peer_health: Rc::clone(peer_health),
             requests: Requests::new(context, storage, groups, client),
             is_running: Cell::default(),
         })
@@ -131,7 +137,12 @@ impl Evictor {
             gauge.set_log_unordered(candidates.are_unordered());
 
             let held_groups = || self.held_groups(&caches);
-            gauge.set_ignores_disk(self.follows_without_room(held_groups));
+            let steps_aside = self.steps_aside(held_groups);
+            gauge.set_ignores_disk(steps_aside);
+            if steps_aside && self.quota.is_low_on_space() {
+                self.hand_over(held_groups());
+            }
+
             let shortage = gauge.measure(self.requests.freed(), || held_groups().len());
             read_ages.update(&self.storage, &caches, &shortage);
             write_times.update(runtime::clock::monotonic_us(), || {
@@ -227,12 +238,32 @@ impl Evictor {
         evicted_count != 0
     }
 
-    /// Returns whether this node leads no cache, and its device has room for almost nothing. It then counts as
-    /// failed, because the others would have to empty their caches for it.
-    fn follows_without_room(&self, held_groups: impl FnOnce() -> Vec<u32>) -> bool {
-        self.storage.engine().is_device_too_small()
-            && !held_groups().iter().any(|group| self.groups.get(*group).is_leader())
-            && !PlantedBug::FullDeviceEmptiesCache.is_planted()
+    /// Returns whether this node's device has room for almost nothing, and each of its shards has a quorum without it.
+    /// It then counts as failed, because the others would have to empty their caches for it.
+    fn steps_aside(&self, held_groups: impl FnOnce() -> Vec<u32>) -> bool {
+        if !self.storage.engine().is_device_too_small()
+            || PlantedBug::FullDeviceEmptiesCache.is_planted()
+        {
+            return false;
+        }
+
+        let without_room = self.peer_health.peers_without_room();
+        let has_room = |voter: &&ReplicaId| {
+            !self.context.is_self(**voter)
+                && self.placement.is_alive(**voter)
+                && !without_room.contains(&self.placement.name_of(**voter))
+        };
+        held_groups().into_iter().all(|group| {
+            let group = self.groups.get(group);
+            let configuration = group.core().configuration();
+            configuration.majority() <= configuration.voters.iter().filter(has_room).count()
+        })
+    }
+
+    fn hand_over(&self, groups: Vec<u32>) {
+        for group in groups.into_iter().filter(|group| self.groups.get(*group).is_leader()) {
+            self.groups.step(group, Input::Transfer(None));
+        }
     }
 
     fn mark_of(&self, group: u32) -> Mark {

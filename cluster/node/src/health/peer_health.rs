@@ -15,6 +15,7 @@ use crate::diagnostics::recent::RecentEvents;
 use crate::health::REPORT_AGE_US_MAX;
 use crate::health::redis_offer::{Failover, OwnOffer, RedisOffer};
 use crate::replication::Groups;
+use crate::storage::Storage;
 
 /// Maximum number of conditions of one kind in a report. There can be one for each member.
 const SAME_KIND_COUNT_MAX: usize = 4;
@@ -33,6 +34,9 @@ pub(super) struct Report {
     redis_offer: Option<RedisOffer>,
     #[prost(message, optional, tag = "5")]
     failover: Option<Failover>,
+    /// See `Engine::is_device_too_small`.
+    #[prost(bool, tag = "6")]
+    is_device_too_small: bool,
 }
 
 impl Report {
@@ -45,6 +49,7 @@ impl Report {
 
 #[derive(evenkeel_derive::Tables)]
 pub(crate) struct PeerHealth {
+    storage: Rc<Storage>,
     groups: Rc<Groups>,
     /// The commit index of each group that this node led at its previous report.
     commits: RefCell<BTreeMap<u32, LogIndex>>,
@@ -53,11 +58,12 @@ pub(crate) struct PeerHealth {
 }
 
 impl PeerHealth {
-    pub(crate) fn new(groups: &Rc<Groups>) -> Rc<PeerHealth> {
+    pub(crate) fn new(storage: &Rc<Storage>, groups: &Rc<Groups>) -> Rc<PeerHealth> {
+        let storage = Rc::clone(storage);
         let groups = Rc::clone(groups);
         let received = RecentEvents::new(REPORT_AGE_US_MAX);
         let own_offer = OwnOffer::default();
-        Rc::new(PeerHealth { groups, commits: RefCell::default(), received, own_offer })
+        Rc::new(PeerHealth { storage, groups, commits: RefCell::default(), received, own_offer })
     }
 
     pub(crate) fn own_offer(&self) -> &OwnOffer {
@@ -80,6 +86,12 @@ impl PeerHealth {
     pub(crate) fn client_hosts(&self) -> impl Iterator<Item = (String, String)> {
         let reports = self.received.current(monotonic_us()).into_iter();
         reports.filter_map(|(name, report)| Some((name, report.client_host?)))
+    }
+
+    /// Returns the names of the peers whose devices are too small for a log.
+    pub(crate) fn peers_without_room(&self) -> BTreeSet<String> {
+        let reports = self.received.current(monotonic_us()).into_iter();
+        reports.filter(|(_, report)| report.is_device_too_small).map(|(name, _)| name).collect()
     }
 
     pub(crate) fn reporter_count(&self) -> usize {
@@ -114,6 +126,7 @@ impl PeerHealth {
             client_host,
             redis_offer: self.own_offer.current(),
             failover: self.own_offer.sent_failover(),
+            is_device_too_small: self.storage.engine().is_device_too_small(),
         }
     }
 

@@ -97,7 +97,9 @@ impl StorageChecks {
 
     /// Returns whether eviction can still free space. Writes then only wait.
     fn is_making_room(&self) -> bool {
-        !self.quota.eviction().is_exhausted() && self.storage.cached_bytes() != 0
+        !self.quota.eviction().is_exhausted()
+            && !self.storage.engine().is_device_too_small()
+            && self.storage.cached_bytes() != 0
     }
 
     /// The condition begins with a refused write, and lasts until the keys fit in the budget.

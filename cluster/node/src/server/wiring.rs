@@ -198,7 +198,7 @@ pub(super) fn assemble(
 
     let leader_reports = LeaderReports::new(&context, &peers, &placement, &groups);
     let summaries = Summaries::new(&peers, &placement);
-    let peer_health = PeerHealth::new(&groups);
+    let peer_health = PeerHealth::new(&storage, &groups);
     let settings_reports = SettingsReports::new(
         &context,
         &peers,
@@ -233,8 +233,16 @@ pub(super) fn assemble(
     let rebalancer =
         Rebalancer::new(&context, &placement, &admin, &leader_reports, &rebalancer_reports);
     let splitter = Splitter::new(&storage, &quota, &placement, &groups, &client, &admin);
-    let evictor =
-        Evictor::new(&context, &storage, &quota, &placement, &groups, &snapshot_receiver, &client);
+    let evictor = Evictor::new(
+        &context,
+        &storage,
+        &quota,
+        &placement,
+        &groups,
+        &snapshot_receiver,
+        &client,
+        &peer_health,
+    );
 
     connect_callbacks(&spill, &groups, &catch_up);
     Rc::new(Node {
