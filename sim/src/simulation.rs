@@ -291,6 +291,7 @@ async fn run_phases(world: &Rc<World>) {
     named::start::<keyspaces::instants::Client>(world);
     named::start::<keyspaces::sequences::Client>(world);
     named::start::<keyspaces::transfers::Client>(world);
+    named::start::<crate::workloads::guarantees::Client>(world);
     named::start::<crate::workloads::swaps::Client>(world);
     named::start::<crate::workloads::orderings::Client>(world);
     preparation::start(world);

@@ -19,6 +19,8 @@ pub(crate) mod commands;
 #[cfg(madsim)]
 pub(crate) mod flushdb;
 #[cfg(madsim)]
+pub(crate) mod guarantees;
+#[cfg(madsim)]
 pub(crate) mod keyspaces;
 #[cfg(madsim)]
 pub(crate) mod leases;

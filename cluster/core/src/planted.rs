@@ -341,6 +341,8 @@ planted_bugs! {
     RunRepeated => "node/run-repeated",
     /// After a disconnect, a command of a run starts although the one before it was only given up.
     AbandonedRunContinues => "node/abandoned-run-continues",
+    /// After a disconnect, a pipeline goes on behind a write that has timed out or was dropped.
+    UnknownWriteOvertaken => "node/unknown-write-overtaken",
     /// A write whose keyspace is dropped is refused, although an earlier attempt may have taken effect.
     DropHidesDoubt => "node/drop-hides-doubt",
     /// A primary answers a read at once, although it shows a write that a replica lacks.
@@ -425,7 +427,7 @@ planted_bugs! {
     RefusingKeyspaceEvicted => "node/refusing-keyspace-evicted",
     /// A full replica asks for eviction only in the shards that it leads.
     FullFollowerSilent => "node/full-follower-silent",
-    /// A follower whose device is full has the others evict until it has room, however little that is.
+    /// A node whose device is full has the others evict until it has room, however little that is.
     FullDeviceEmptiesCache => "node/full-device-empties-cache",
 
     // Pub/sub and client tracking

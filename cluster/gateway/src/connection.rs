@@ -167,7 +167,11 @@ pub(crate) async fn serve<S: Service>(
         .await
     };
 
-    connection.order.record_disconnect();
+    connection.order.client().record_disconnect();
+    // A transaction that publishes outlives its connection, and must not overtake a write that is dropped here.
+    if 1 < connection.replies.borrow().pending_count() {
+        connection.order.client().give_up();
+    }
     connection.release_input();
     connection.shared.stop_pushes(&connection.client);
 
@@ -209,10 +213,11 @@ impl<S: Service> Connection<S> {
                 Some(CloseReason::Stopping) | None => (),
             }
 
+            *reading &= !self.order.client().is_given_up();
             if *reading && read_half.as_mut().poll(context).is_ready() {
                 *reading = false;
                 self.client.has_input_ended.set(true);
-                self.order.record_disconnect();
+                self.order.client().record_disconnect();
             }
             // A reply that becomes ready after the first pass wakes the task again.
             if std::mem::take(&mut is_first_pass) || self.replies.borrow().has_unpolled() {
@@ -223,6 +228,9 @@ impl<S: Service> Connection<S> {
                 self.write_pushes_that_fit();
             }
             if write_half.as_mut().poll(context).is_ready() {
+                return Poll::Ready(false);
+            }
+            if self.order.client().is_given_up() && self.replies.borrow().pending_count() != 0 {
                 return Poll::Ready(false);
             }
             if self.replies.borrow().has_unread_strings() {
@@ -255,7 +263,8 @@ impl<S: Service> Connection<S> {
 
         let mut completions = Completions::new(&self.shared, &self.client);
         let on_complete = |record: &CommandRecord, encoded: &[u8]| completions.add(record, encoded);
-        let completed = replies.poll(context, self.shared.reply_size_max(), on_complete);
+        let completed =
+            replies.poll(context, &self.order, self.shared.reply_size_max(), on_complete);
         completions.record_calls();
         if replies.is_broken() {
             tracing::warn!(

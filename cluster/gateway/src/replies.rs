@@ -14,7 +14,7 @@ use std::collections::VecDeque;
 use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, BytesMut};
-use evenkeel_node::api::{PendingReply, Ticket};
+use evenkeel_node::api::{PendingReply, PipelineOrder, Ticket};
 use evenkeel_node::command::UnreadString;
 use evenkeel_node::node::{NextStringPart, StringPart};
 use evenkeel_wire::reply::{Protocol, Reply, write_error};
@@ -127,11 +127,12 @@ impl Pending {
     fn poll(
         &mut self,
         context: &mut Context<'_>,
+        order: &PipelineOrder,
         size_max: usize,
         output: &mut BytesMut,
     ) -> Poll<()> {
         let reply = match &mut self.source {
-            Source::Future(future) => Some(ready!(future.as_mut().poll(context))),
+            Source::Future(future) => Some(ready!(poll_future(future, context, order))),
             Source::Unread(_) | Source::Pages { .. } => return Poll::Pending,
             Source::Ticket(ticket) => ready!(ticket.poll_into(context, self.protocol, output)),
         };
@@ -162,6 +163,22 @@ impl Pending {
             output.truncate(start);
         }
     }
+}
+
+/// Polls the future of a command, unless an earlier one has timed out after the disconnect.
+#[inline]
+fn poll_future(
+    future: &mut PendingReply,
+    context: &mut Context<'_>,
+    order: &PipelineOrder,
+) -> Poll<Reply> {
+    if order.client().is_given_up() {
+        return Poll::Pending;
+    }
+
+    let reply = ready!(future.as_mut().poll(context));
+    order.client().record_reply(&reply);
+    Poll::Ready(reply)
 }
 
 impl FullBuffers {
@@ -226,10 +243,11 @@ impl Replies {
 
     /// Polls the pending replies and returns true if any completed. Calls `on_complete` with each
     /// encoded reply, even if the reply is suppressed. A reply larger than `size_max` is replaced
-    /// with an error.
+    /// with an error. No future is polled once `order` is given up.
     pub(crate) fn poll(
         &mut self,
         context: &mut Context<'_>,
+        order: &PipelineOrder,
         size_max: usize,
         mut on_complete: impl FnMut(&CommandRecord, &[u8]),
     ) -> bool {
@@ -239,9 +257,9 @@ impl Replies {
         self.has_unpolled = false;
         let pending_before = self.pending_count;
 
-        self.poll_head(context, size_max, &mut on_complete);
+        self.poll_head(context, order, size_max, &mut on_complete);
         if self.future_count != 0 {
-            self.poll_later_futures(context, size_max, &mut on_complete);
+            self.poll_later_futures(context, order, size_max, &mut on_complete);
         }
         self.pending_count != pending_before
     }
@@ -250,6 +268,7 @@ impl Replies {
     fn poll_head(
         &mut self,
         context: &mut Context<'_>,
+        order: &PipelineOrder,
         size_max: usize,
         on_complete: &mut impl FnMut(&CommandRecord, &[u8]),
     ) {
@@ -264,7 +283,7 @@ impl Replies {
                 }
                 Entry::Pending(pending) => {
                     let start = self.output.len();
-                    if pending.poll(context, size_max, &mut self.output).is_pending() {
+                    if pending.poll(context, order, size_max, &mut self.output).is_pending() {
                         let is_string = matches!(pending.source, Source::Pages { .. });
                         if is_string && self.poll_string(context, size_max, on_complete) {
                             self.queue.pop_front();
@@ -347,13 +366,14 @@ impl Replies {
     fn poll_later_futures(
         &mut self,
         context: &mut Context<'_>,
+        order: &PipelineOrder,
         size_max: usize,
         on_complete: &mut impl FnMut(&CommandRecord, &[u8]),
     ) {
         for entry in self.queue.iter_mut().skip(1) {
             let Entry::Pending(pending) = entry else { continue };
             let Source::Future(future) = &mut pending.source else { continue };
-            let Poll::Ready(reply) = future.as_mut().poll(context) else { continue };
+            let Poll::Ready(reply) = poll_future(future, context, order) else { continue };
             self.future_count -= 1;
 
             let mut buffer = BytesMut::with_capacity(QUEUED_CAPACITY);

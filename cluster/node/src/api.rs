@@ -25,6 +25,7 @@ pub use crate::diagnostics::status::{
     KeySpillStatus, KeyspaceStatus, MemoryUsage, NodeMetrics, NodeStatus, PeerSummary, ScrubStatus,
     SummarySource, WarmStart,
 };
+pub use crate::request::client_state::ClientState;
 pub use crate::request::pipeline::PipelineOrder;
 pub use crate::request::slice::Ticket;
 pub use evenkeel_core::placement::domains::Colocation;

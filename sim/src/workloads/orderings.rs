@@ -9,6 +9,7 @@ use std::time::Duration;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::reply::Reply;
 
+use super::guarantees::has_room;
 use super::named::keyspaces::{CACHE, select};
 use super::named::{NamedClient, PREFIX};
 use super::push_session::{PushSession, number_of};
@@ -113,7 +114,7 @@ impl Client {
 
         // After a fault, a cache may have lost the row.
         let nothing = Reply::Array(vec![Reply::bulk("0"), Reply::Array(Vec::new())]);
-        if listed == nothing && world.plan.faults.is_empty() {
+        if listed == nothing && world.fault_count() == 0 {
             Client::fail(world, format!("`SCAN` misses row {number}, whose transaction was seen"));
         }
         self.checked_count += 1;
@@ -156,9 +157,8 @@ impl Client {
                 continue;
             }
 
-            // A fault may set the clocks back.
             let number = number_of(&reply)?;
-            if self.polled == (Some(number), true) && world.plan.faults.is_empty() {
+            if self.polled == (Some(number), true) && has_room(world) {
                 Client::fail(
                     world,
                     format!("the field with the value {number} returns after its expiry"),
@@ -183,7 +183,7 @@ impl Client {
         // been granted to a former connection.
         let number = number_of(popped.last()?)?;
         let position = session.ask(&format!("LPOS {first} {number}"), 1).await?;
-        if matches!(position, Reply::Integer(_)) && world.plan.faults.is_empty() {
+        if matches!(position, Reply::Integer(_)) && world.fault_count() == 0 {
             Client::fail(world, format!("`BLPOP` passes over {first}, which has element {number}"));
         }
         self.checked_count += 1;

@@ -36,7 +36,7 @@ pub(crate) fn address(node: NodeIndex) -> SocketAddr {
 
 impl NamedClient for Client {
     const WORKLOAD: NamedWorkload = NamedWorkload::RedisPort;
-    const THINK_US: u64 = 400_000;
+    const THINK_US: u64 = 200_000;
 
     fn new(_: &World, _: u32) -> Client {
         Client {
@@ -52,7 +52,13 @@ impl NamedClient for Client {
     }
 
     fn draw(&self, _: &World, random: &mut Random) -> (&'static str, u64) {
-        (*random.pick(&["load", "load", "load", "flush", "notify"]), random.below(1_000))
+        (
+            *random.pick(&[
+                "load", "load", "load", "flush", "notify", "master", "master", "master", "master",
+                "master",
+            ]),
+            random.below(1_000),
+        )
     }
 
     async fn act(
@@ -64,6 +70,7 @@ impl NamedClient for Client {
         let count = Some(world.hosts.len()).filter(|count| 3 <= *count)?;
         let nodes = [0, 1, 2].map(|offset| (number as usize + offset) % count);
         match verb {
+            "master" => super::sentinel::check_master(world, nodes[0]).await?,
             "notify" => self.set_notifications(world, nodes).await?,
             _ => self.load_scripts(world, nodes, verb == "flush").await?,
         }

@@ -6,11 +6,11 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use evenkeel_runtime as runtime;
+use evenkeel_runtime::{self as runtime, simulated};
 use evenkeel_wire::reply::Reply;
 
 use super::keyspaces::probe;
-use super::named::NamedClient as _;
+use super::named::{NamedClient as _, PREFIX};
 use super::push_session::PushSession;
 use super::redis_port;
 use crate::environment::fault::{NodeIndex, node_name};
@@ -21,6 +21,9 @@ use crate::simulation::{World, world};
 const PORT: u16 = 26_379;
 /// The time that a change has to reach all nodes and their subscribers.
 const SETTLING_TIME: Duration = Duration::from_secs(1);
+/// The manual says about a second. The failure timeout may be almost twice the default.
+const SWITCH_TIME_MAX: Duration = Duration::from_millis(1_500);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 pub(crate) fn address(node: NodeIndex) -> SocketAddr {
     SocketAddr::new(World::client_address(node).ip(), PORT)
@@ -39,6 +42,46 @@ pub(crate) async fn check(simulation: &World) {
     if is_enabled && !probe::run(simulation, work).await {
         let claim = "the sentinels of the healed cluster do not agree, or do not fail over";
         redis_port::Client::fail(simulation, claim.to_owned());
+    }
+}
+
+/// Asks a node for the master during the faults. While that node can write, it must soon stop naming one that is down.
+pub(super) async fn check_master(world: &World, node: NodeIndex) -> Option<()> {
+    let mut sentinel = PushSession::connect_to(world, (node, address(node)), &[]).await?;
+    let mut writer = PushSession::connect(world, node, &[]).await?;
+    let mut named_down = None;
+    loop {
+        let Reply::Array(words) = sentinel.ask("SENTINEL GET-MASTER-ADDR-BY-NAME jobs", 1).await?
+        else {
+            return None;
+        };
+        let master =
+            (0..world.hosts.len()).find(|it| words[0] == Reply::bulk(host_of(world, *it)))?;
+        if world.hosts[master].node.borrow().upgrade().is_some() {
+            return Some(());
+        }
+
+        let now_ns = simulated::now_ns();
+        let (_, since_ns) =
+            *named_down.filter(|(known, _)| *known == master).get_or_insert((master, now_ns));
+        named_down = Some((master, since_ns));
+        if SWITCH_TIME_MAX < Duration::from_nanos(now_ns - since_ns) {
+            let [asked, master] = [node, master].map(node_name);
+            let claim = format!(
+                "{asked} still names {master}, which has been down for {SWITCH_TIME_MAX:?}"
+            );
+            redis_port::Client::fail(world, claim);
+            return None;
+        }
+
+        // A write that is late or fails shows that the node has lacked a quorum.
+        writer
+            .with_timeout(POLL_INTERVAL)
+            .ask(&format!("INCR {PREFIX}sentinel"), 1)
+            .await?
+            .into_result()
+            .ok()?;
+        runtime::sleep(POLL_INTERVAL / 2).await;
     }
 }
 
@@ -88,9 +131,7 @@ async fn agreed_master(
         return Err(format!("{} nodes have the role `master`", masters.len()));
     };
 
-    let address = redis_port::address(master);
-    let host = if world.plan.knobs.names { node_name(master) } else { address.ip().to_string() };
-    let words = [host, address.port().to_string()];
+    let words = [host_of(world, master), redis_port::address(master).port().to_string()];
     let expected = Reply::Array(words.clone().map(Reply::bulk).into());
     let other_count = sentinels.len() - 1;
 
@@ -112,6 +153,10 @@ async fn agreed_master(
         }
     }
     Ok(words)
+}
+
+fn host_of(world: &World, node: NodeIndex) -> String {
+    if world.plan.knobs.names { node_name(node) } else { address(node).ip().to_string() }
 }
 
 async fn role_of(world: &World, node: NodeIndex) -> Option<Reply> {

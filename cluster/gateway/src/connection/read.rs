@@ -131,10 +131,10 @@ impl<S: Service> Connection<S> {
 
     /// Reads ahead up to a limit, so that the commands in flight learn of a disconnect. Never returns.
     async fn watch_for_disconnect(&self, reader: &mut TcpReader, query: &mut BytesMut) {
-        while self.order.is_connected() && query.len() < query.capacity() {
+        while self.order.client().is_connected() && query.len() < query.capacity() {
             match reader.read(query).await {
                 Ok(count @ 1..) => self.count_input(count),
-                _ => self.order.record_disconnect(),
+                _ => self.order.client().record_disconnect(),
             }
         }
         std::future::pending().await

@@ -28,9 +28,14 @@ fn write(replies: &mut Replies, text: &'static str) {
 
 fn poll(replies: &mut Replies) -> Vec<String> {
     let mut completed = Vec::new();
-    replies.poll(&mut Context::from_waker(Waker::noop()), usize::MAX, |_, encoded| {
-        completed.push(String::from_utf8_lossy(encoded).into_owned());
-    });
+    replies.poll(
+        &mut Context::from_waker(Waker::noop()),
+        &PipelineOrder::new(),
+        usize::MAX,
+        |_, encoded| {
+            completed.push(String::from_utf8_lossy(encoded).into_owned());
+        },
+    );
     completed
 }
 
@@ -78,7 +83,9 @@ fn poll_does_nothing_without_pending_replies() {
     let mut replies = Replies::default();
     write(&mut replies, "a");
     let mut context = Context::from_waker(Waker::noop());
-    assert!(!replies.poll(&mut context, usize::MAX, |_, _| unreachable!("nothing is pending")));
+    assert!(!replies.poll(&mut context, &PipelineOrder::new(), usize::MAX, |_, _| unreachable!(
+        "nothing is pending"
+    )));
     assert!(replies.has_output());
 }
 
@@ -130,4 +137,21 @@ fn replies_wait_for_commands_of_their_batch_that_run_one_at_a_time() {
     poll(&mut replies);
     assert!(!replies.expects_more());
     assert_eq!(sent(&mut replies), "+a\r\n+b\r\n");
+}
+
+#[test]
+fn a_timeout_after_the_disconnect_stops_the_later_commands() {
+    for (is_disconnected, completed_count) in [(false, 2), (true, 1)] {
+        let mut replies = Replies::default();
+        let senders = [(); 2].map(|()| push_pending(&mut replies, false));
+        let answers = [Reply::Error("TIMEOUT the outcome is unknown".to_owned()), Reply::OK];
+        senders.into_iter().zip(answers).for_each(|(sender, reply)| sender.send(reply).unwrap());
+
+        let order = PipelineOrder::new();
+        if is_disconnected {
+            order.client().record_disconnect();
+        }
+        replies.poll(&mut Context::from_waker(Waker::noop()), &order, usize::MAX, |_, _| ());
+        assert_eq!(replies.pending_count(), 2 - completed_count);
+    }
 }

@@ -78,6 +78,9 @@ static PARTLY_ENABLED: AtomicU64 = AtomicU64::new(0);
 
 static PLACES_SEED: AtomicU64 = AtomicU64::new(0);
 
+/// Selects among the sizes of `thresholds`. With 0, each has its first.
+static SIZES_SEED: AtomicU64 = AtomicU64::new(0);
+
 static TRIGGERED: AtomicU64 = AtomicU64::new(0);
 
 /// The calls of `buggify_sometimes` for each point, so that one point does not shift the choices of another.
@@ -94,6 +97,19 @@ pub fn enable_some_places(point: BuggifyPoint, seed: u64) {
     enable(point);
     PARTLY_ENABLED.fetch_or(point as u64, Ordering::Relaxed);
     PLACES_SEED.store(seed, Ordering::Relaxed);
+}
+
+/// Makes the small thresholds of `BuggifyPoint::KeyByKey` depend on a seed.
+pub fn draw_thresholds(seed: u64) {
+    SIZES_SEED.store(seed, Ordering::Relaxed);
+}
+
+/// Returns a number below `count` that is the same throughout a run.
+pub(super) fn draw(name: &str, count: usize) -> usize {
+    match SIZES_SEED.load(Ordering::Relaxed) {
+        0 => 0,
+        seed => (mix(digest(mix(seed), name.as_bytes())) >> 16) as usize % count,
+    }
 }
 
 /// Disables the points that drop messages. Four lost heartbeats in a row would cause another

@@ -8,3 +8,4 @@ pub mod observe;
 pub(crate) mod recent;
 pub(crate) mod status;
 pub mod tables;
+pub(crate) mod thresholds;

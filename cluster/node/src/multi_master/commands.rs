@@ -32,6 +32,7 @@ use crate::command::{Invocation, OwnedInvocation};
 use crate::context::{PLACEMENT_GROUP, TtlSettings};
 use crate::evaluation::{Done, REPLY_SIZE_MAX, Seen, Update, View};
 use crate::request::pipeline::{Caller, Entry, Kind, PipelineOrder};
+use crate::request::split::stopping_error;
 use crate::types::detached::DetachedValue;
 
 /// Number of keys of one command that are read or written at one time.
@@ -198,7 +199,7 @@ impl MultiMaster {
         let level = order.consistency().unwrap_or(default);
         let caller = Caller::new(order);
         Execution::Pending(Box::pin(async move {
-            let _permit = entry.permit().await;
+            let Some(_permit) = entry.permit().await else { return stopping_error() };
             let first = this.deadline();
             let mut call = Call { keyspace, level, deadline: first };
             loop {

@@ -22,6 +22,7 @@ use crate::command::{AllKeys, OwnedInvocation};
 use crate::context::now;
 use crate::request::all_keys::{self, ShardReader};
 use crate::request::pipeline::{Caller, Kind, PipelineOrder, Slots};
+use crate::request::split::stopping_error;
 use crate::request::split::to_completion;
 
 impl Dispatcher {
@@ -49,7 +50,7 @@ impl Dispatcher {
             }
         };
         Execution::Pending(Box::pin(async move {
-            let _permit = entry.permit().await;
+            let Some(_permit) = entry.permit().await else { return stopping_error() };
             to_completion(run).await
         }))
     }

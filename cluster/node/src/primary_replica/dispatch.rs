@@ -27,6 +27,7 @@ use crate::context::{group_of, now};
 use crate::evaluation::STRING_SIZE_MAX;
 use crate::protocol_events::Subject;
 use crate::request::pipeline::{Caller, Entry, Kind, Permit, PipelineOrder, Slots};
+use crate::request::split::stopping_error;
 use crate::request::split::{self, Division};
 
 /// Gets the commands of this node's clients executed.
@@ -86,7 +87,7 @@ impl Dispatcher {
                 let entry = self.enter(slots, order);
                 let caller = Caller::new(order).queued();
                 Started::Pending(Box::pin(async move {
-                    let _permit = entry.permit().await;
+                    let Some(_permit) = entry.permit().await else { return stopping_error() };
                     this.run_command_atomically(id, command, caller).await
                 }))
             }
@@ -113,7 +114,7 @@ impl Dispatcher {
         let this = Rc::clone(self);
         let caller = Caller::new(order).queued();
         Execution::Pending(Box::pin(async move {
-            let _permit = entry.permit().await;
+            let Some(_permit) = entry.permit().await else { return stopping_error() };
             match read {
                 Some(read) => this.read_isolated(read, calls, &plan, &caller).await,
                 None => merge(&plan, this.call_in_batches(calls, &caller).await, !is_repeatable),
@@ -239,8 +240,8 @@ impl Dispatcher {
         let this = Rc::clone(self);
         let caller = Caller::new(order).queued();
         Execution::Pending(Box::pin(async move {
-            let permit = entry.permit().await;
-            this.call(call, caller, permit).await
+            let Some(permit) = entry.permit().await else { return stopping_error() };
+            this.call(call, caller, Some(permit)).await
         }))
     }
 

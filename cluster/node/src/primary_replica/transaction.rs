@@ -22,6 +22,7 @@ use crate::evaluation::STRING_SIZE_MAX;
 use crate::protocol_events::Subject;
 use crate::request::coordination::{self, single_reply};
 use crate::request::pipeline::{Caller, PipelineOrder, Slots};
+use crate::request::split::stopping_error;
 use crate::router::transaction;
 
 impl Dispatcher {
@@ -52,7 +53,7 @@ impl Dispatcher {
         let entry = self.enter(Slots::from_iter(slots), order);
         let caller = Caller::new(order).queued();
         Ok(Execution::Pending(Box::pin(async move {
-            let _permit = entry.permit().await;
+            let Some(_permit) = entry.permit().await else { return stopping_error() };
             this.run_atomically(id, transaction, caller).await
         })))
     }

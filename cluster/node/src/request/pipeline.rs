@@ -38,6 +38,7 @@ use self::runs::{Backoff, OpenRuns};
 use self::sliced_reads::SlicedReads;
 use self::slot_queues::{SlotQueues, Stage};
 use self::written_shards::WrittenShards;
+use super::client_state::ClientState;
 use super::slice::{OpenSlice, Responder, Ticket};
 use crate::config::ClusterMode;
 use crate::context::{Deadline, NodeContext, Outlook};
@@ -58,8 +59,9 @@ mod written_shards;
 ///
 /// The gateway keeps one for each connection and passes it to the node with every command. Clones
 /// share their state.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone)]
 pub struct PipelineOrder {
+    client: Rc<ClientState>,
     state: Rc<RefCell<State>>,
     connection: Rc<RefCell<Connection>>,
 }
@@ -67,7 +69,6 @@ pub struct PipelineOrder {
 /// What a pipeline shares with those that are nested in it.
 #[derive(Debug, Default)]
 struct Connection {
-    is_disconnected: bool,
     /// When a remote leader last replied, on this node's monotonic clock.
     last_remote_reply_us: u64,
     written_shards: WrittenShards,
@@ -92,6 +93,7 @@ struct Options {
 
 #[derive(Debug, Default)]
 struct State {
+    client: Option<Rc<ClientState>>,
     /// Meaningless while `unfinished` is 0.
     phase: Option<Phase>,
     /// Number of commands in the phase, whether they run or are blocked.
@@ -268,7 +270,7 @@ impl Caller {
     }
 
     pub(crate) fn outlook(&self, quorum_heard_us: u64) -> Outlook {
-        Outlook { has_client: self.order.is_connected(), quorum_heard_us }
+        Outlook { has_client: self.order.client.is_connected(), quorum_heard_us }
     }
 }
 
@@ -290,11 +292,25 @@ pub(crate) enum Entry {
 }
 
 impl Entry {
-    /// Waits for the permit. Returns `None` if the node is shutting down.
+    /// Waits for the permit. Returns `None` if the command must not start: the node is shutting down, or has given up
+    /// the connection.
     pub(crate) async fn permit(self) -> Option<Permit> {
         match self {
             Entry::Now(permit) => Some(permit),
-            Entry::Later(receiver) => receiver.await.ok(),
+            Entry::Later(receiver) => receiver.await.ok().filter(|permit| !permit.is_given_up()),
+        }
+    }
+}
+
+impl Default for PipelineOrder {
+    fn default() -> PipelineOrder {
+        let connection = Connection::default();
+        let client = Rc::clone(&connection.open_slice.client);
+        let state = State { client: Some(Rc::clone(&client)), ..State::default() };
+        PipelineOrder {
+            client,
+            state: Rc::new(state.into()),
+            connection: Rc::new(connection.into()),
         }
     }
 }
@@ -504,14 +520,9 @@ impl PipelineOrder {
         self.connection.borrow().last_remote_reply_us
     }
 
-    /// Records that the client has closed the connection. Its commands then get no more than the
-    /// request timeout, so that they do not take effect long after the client has sent them again.
-    pub fn record_disconnect(&self) {
-        self.connection.borrow_mut().is_disconnected = true;
-    }
-
-    pub fn is_connected(&self) -> bool {
-        !self.connection.borrow().is_disconnected
+    #[inline]
+    pub fn client(&self) -> &ClientState {
+        &self.client
     }
 
     pub(crate) fn written_shards(&self) -> RefMut<'_, WrittenShards> {

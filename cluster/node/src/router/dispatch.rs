@@ -351,13 +351,13 @@ impl Router {
                 self.start_one(request, kind, caller, permit)
             }
             (Entry::Now(permit), job) => {
-                Execution::Pending(Box::pin(Rc::clone(self).run_job(job, caller, Some(permit))))
+                Execution::Pending(Box::pin(Rc::clone(self).run_job(job, caller, permit)))
             }
-            (Entry::Later(receiver), job) => {
+            (entry @ Entry::Later(_), job) => {
                 let this = Rc::clone(self);
                 let caller = caller.queued();
                 Execution::Pending(Box::pin(async move {
-                    let permit = receiver.await.ok();
+                    let Some(permit) = entry.permit().await else { return split::stopping_error() };
                     Box::pin(this.run_job(job, caller, permit)).await
                 }))
             }
@@ -373,15 +373,14 @@ impl Router {
     }
 
     /// Runs a job to completion, including the pipeline order check of a multi-part read.
-    async fn run_job(self: Rc<Self>, job: Job, caller: Caller, permit: Option<Permit>) -> Reply {
+    async fn run_job(self: Rc<Self>, job: Job, caller: Caller, permit: Permit) -> Reply {
         if let Job::One(request) = job {
             let writes = request.needs_session();
             let mut call = GroupCall::new(&self.client, request, writes).with_caller(caller);
-            call.position.permit = permit;
+            call.position.permit = Some(permit);
             return call.run().await;
         }
 
-        let Some(permit) = permit else { return self.run_parts(job, caller).await };
         if !permit.is_read() {
             let reply = self.run_parts(job, caller).await;
             drop(permit); // The permit covers all parts.

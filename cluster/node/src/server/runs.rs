@@ -325,9 +325,8 @@ impl Node {
             };
             responder.answer_with(execution.reply())
         };
-        let mut members =
-            members.into_iter().filter(|member| !member.responder.is_abandoned()).peekable();
-        while let Some(first) = members.next() {
+        let mut members = members.into_iter().peekable();
+        while let Some(first) = members.next().filter(|it| !it.responder.is_abandoned()) {
             let phase = first.phase;
             let mut started = vec![start(first)];
             while let Some(next) = members.next_if(|next| phase.is_shared_with(next.phase)) {

@@ -18,6 +18,7 @@ use crate::encoding::refusal::{Limit, Refusal};
 use crate::multi_master::needs_consensus;
 use crate::placement::Route;
 use crate::request::pipeline::{Caller, Entry, Kind, Nesting, PipelineOrder, Slots};
+use crate::request::split::stopping_error;
 use crate::request::split::to_completion;
 use crate::server::Node;
 use crate::task::Task;
@@ -64,7 +65,7 @@ impl Node {
         let nested = order.nested(Nesting::Innermost);
         let nested = if matches!(entry, Entry::Later(_)) { nested.queued() } else { nested };
         Execution::Pending(Box::pin(async move {
-            let _permit = entry.permit().await;
+            let Some(_permit) = entry.permit().await else { return stopping_error() };
             this.route_scripts(keyspace, transaction, nested, first).await
         }))
     }

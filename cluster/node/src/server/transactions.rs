@@ -23,7 +23,7 @@ struct OwnOrder(PipelineOrder);
 
 impl Drop for OwnOrder {
     fn drop(&mut self) {
-        self.0.record_disconnect();
+        self.0.client().record_disconnect();
     }
 }
 

@@ -20,9 +20,11 @@ use crate::command::Statement;
 use crate::command::transfer::{CHECK_ONLY, Page, WITH_VALUE, WITHOUT_VALUE, transfer_key};
 use crate::command::{Invocation, OwnedInvocation, codec, payload};
 use crate::diagnostics::buggify::batch_limit;
+use crate::diagnostics::thresholds;
 use crate::evaluation::{EvalError, STRING_SIZE_MAX};
 use crate::placement::Route;
 use crate::request::pipeline::{Kind, Nesting, PipelineOrder, Slots};
+use crate::request::split::stopping_error;
 use crate::server::Node;
 use crate::work_memory::NO_MEMORY;
 
@@ -74,7 +76,7 @@ impl Node {
             let entry = order.enter(Kind::Exclusive, Slots::None);
             let owned = command.into_owned();
             return Some(Execution::Pending(Box::pin(in_task(async move {
-                let _permit = entry.permit().await;
+                let Some(_permit) = entry.permit().await else { return stopping_error() };
                 transfer.restore(owned).await.unwrap_or_else(|error| error)
             }))));
         }
@@ -287,7 +289,7 @@ fn in_task(work: impl Future<Output = Reply> + 'static) -> impl Future<Output = 
 }
 
 fn fits_one_request(payload: &[u8]) -> bool {
-    payload.len() <= batch_limit(STRING_SIZE_MAX, "restore-size")
+    payload.len() <= thresholds::WHOLE_RESTORE.or(STRING_SIZE_MAX)
         && !payload::expands_beyond(payload, STRING_SIZE_MAX)
 }
 

@@ -12,6 +12,7 @@ use evenkeel_engine::limits::VALUE_SIZE_MAX;
 use super::collection::large_string::{self, LargeString};
 use super::collection::sparse_string::SparseString;
 use super::collection::{damaged, each};
+use crate::diagnostics::thresholds;
 use crate::evaluation::{
     Chunking, EvalError, Evaluation, LiveKey, REPLY_SIZE_MAX, SPARSE_SIZE_MAX, STRING_SIZE_MAX,
     Seen, VALUE_FRAMING_SIZE, View, WrittenBytes, past_limit, rejected,
@@ -149,7 +150,10 @@ impl<'v, 'a> StringValue<'v, 'a> {
                     new[offset..offset + bytes.len()].copy_from_slice(bytes);
                 }
                 let Chunking { strings, tables, .. } = evaluation.view.chunking();
-                match REWRITTEN_SIZE_MAX < size && strings && !(tables && patches.is_empty()) {
+                match thresholds::REWRITTEN_STRING.or(REWRITTEN_SIZE_MAX) < size
+                    && strings
+                    && !(tables && patches.is_empty())
+                {
                     true => evaluation.put_chunked(self.key, &new, self.expires_at_ms)?,
                     false => evaluation.put(self.key, new, self.expires_at_ms)?,
                 }

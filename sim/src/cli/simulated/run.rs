@@ -95,6 +95,9 @@ fn execute(job: &Job) -> Result<Ended, String> {
         return Err(format!("unknown planted bug `{bug}`"));
     }
     buggify::enable(&repro.plan.knobs.buggify)?;
+    if repro.plan.written.is_none() {
+        evenkeel_node::buggify::draw_thresholds(repro.plan.seed);
+    }
     if job.log {
         let filter = tracing_subscriber::EnvFilter::from_default_env();
         tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).init();

@@ -120,11 +120,13 @@ pub(crate) enum NamedWorkload {
     Instants,
     /// Pipelines and backups see the writes of one connection in the order of sending, whatever their keys.
     Sequences,
+    /// Expired keys stay expired, `WAIT` is right, and the writes of a closed connection keep their order.
+    Guarantees,
 }
 
 /// Each workload in the order of the variants, with its name and the numbers of its clients in a decision
 /// log. No main client has such a number.
-const TABLE: [(NamedWorkload, &str, Range<u32>); 48] = [
+const TABLE: [(NamedWorkload, &str, Range<u32>); 49] = [
     (NamedWorkload::Commands, "commands", 1_000..1_004),
     (NamedWorkload::ManyKeys, "many-keys", 1_010..1_011),
     (NamedWorkload::PrimaryReplica, "primary-replica", 1_020..1_025),
@@ -173,6 +175,7 @@ const TABLE: [(NamedWorkload, &str, Range<u32>); 48] = [
     (NamedWorkload::Notifications, "notifications", 1_330..1_334),
     (NamedWorkload::Instants, "instants", 1_340..1_345),
     (NamedWorkload::Sequences, "sequences", 1_350..1_353),
+    (NamedWorkload::Guarantees, "guarantees", 1_360..1_366),
 ];
 
 impl NamedWorkload {
@@ -230,6 +233,7 @@ impl NamedWorkload {
         use NamedWorkload::*;
         let is_fixed = [
             Eviction,
+            Guarantees,
             ManyKeys,
             Orderings,
             PubSub,

@@ -176,6 +176,11 @@ fn draw_settings(plan: &mut Plan, subject: &Subject, needs: &[Need], random: &Ra
         *knobs = knobs.clone().with_workloads(&[NamedWorkload::UntouchedKeys]);
     }
 
+    let has_room = knobs.log_size_max == 0 && !knobs.has_workload(NamedWorkload::Capacity);
+    if has_room && !knobs.flushes && !knobs.redirect && random.child("guarantees").coin() {
+        *knobs = knobs.clone().with_workloads(&[NamedWorkload::Guarantees]);
+    }
+
     // Returns one of the values, in one run of this many.
     let draw = |setting: Setting, one_in: u64, values: &[u64]| {
         let mut own = random.child(setting.name());

@@ -5,6 +5,8 @@ use std::collections::BTreeSet;
 
 use evenkeel_engine::flash::{KeyFilter, KeyHash};
 
+use crate::diagnostics::thresholds;
+
 /// Maximum number of changed keys that are tracked exactly.
 const EXACT_COUNT_MAX: usize = 20_000;
 
@@ -20,7 +22,7 @@ pub(super) struct DirtyKeys {
 impl DirtyKeys {
     pub(super) fn add(&mut self, key: &[u8]) {
         self.recent.insert(KeyHash::of(key));
-        if EXACT_COUNT_MAX < self.recent.len() {
+        if thresholds::DIRTY_KEYS.or(EXACT_COUNT_MAX) < self.recent.len() {
             let filter = self.filter.get_or_insert_default();
             std::mem::take(&mut self.recent).into_iter().for_each(|hash| filter.add(hash));
         }

@@ -15,7 +15,7 @@ use super::arguments::{argument, integer, keyword};
 use super::{ADDS, Docs, FAST, READS, basic_row, spec};
 use crate::command::properties::{COMBINES, PROCESSES_STRINGS};
 use crate::command::registry::{DataCommand, Handler};
-use crate::diagnostics::buggify::batch_limit;
+use crate::diagnostics::thresholds;
 use crate::evaluation::events::Event;
 use crate::evaluation::hidden_keys::{CombineRequest, CombinedSource};
 use crate::evaluation::{
@@ -236,7 +236,7 @@ fn combine_request<'a>(
         let found = evaluation.lookup_as(key, ValueType::STRING)?;
         Ok((key, found.map_or(Ok(0), |found| evaluation.string_size(key, &found))?))
     })?);
-    if sizes.values().sum::<usize>() <= batch_limit(DIRECT_SIZE_MAX, "direct-combination") {
+    if sizes.values().sum::<usize>() <= thresholds::DIRECT_COMBINATION.or(DIRECT_SIZE_MAX) {
         return Ok(None);
     }
 

@@ -17,8 +17,8 @@ use super::keys::copy_value;
 use super::{ADDS, READS, spec};
 use crate::command::properties::NO_TOUCH;
 use crate::command::registry::{Action, DataCommand, Handler};
-use crate::diagnostics::buggify::batch_limit;
 use crate::diagnostics::observe::digest;
+use crate::diagnostics::thresholds;
 use crate::evaluation::events::Event;
 use crate::evaluation::{
     EvalError, EvalResult, Evaluation, LiveKey, STRING_SIZE_MAX, Seen, Update, hidden_keys,
@@ -84,7 +84,7 @@ fn dump_page<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> Ev
     let count = number(2)?;
 
     let Some(found) = evaluation.lookup(key) else { return Ok(Reply::Null) };
-    let is_whole = |size: usize| start == 0 && size <= batch_limit(STRING_SIZE_MAX, "dump-size");
+    let is_whole = |size: usize| start == 0 && size <= thresholds::WHOLE_DUMP.or(STRING_SIZE_MAX);
     let (writer, count, next) =
         match KINDS.into_iter().find(|it| Some(it.0) == Kind::of(found.value_type)) {
             None => {

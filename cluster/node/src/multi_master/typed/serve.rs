@@ -17,7 +17,7 @@ use crate::api::keyspace_limits::{
     MULTI_MASTER_COLLECTION_SIZE_MAX, MULTI_MASTER_RESTORED_SIZE_MAX,
 };
 use crate::command::OwnedInvocation;
-use crate::diagnostics::buggify::batch_limit;
+use crate::diagnostics::thresholds;
 use crate::encoding;
 use crate::evaluation::REPLY_SIZE_MAX;
 use crate::multi_master::layout::Layout;
@@ -222,7 +222,7 @@ pub(in crate::multi_master) fn encode_for_read(versions: &VersionSet) -> Bytes {
 
 fn is_sent_whole(versions: &VersionSet) -> bool {
     versions.is_plain()
-        || versions.elements_size() <= batch_limit(SENT_WHOLE_SIZE_MAX, "sent-whole")
+        || versions.elements_size() <= thresholds::SENT_WHOLE.or(SENT_WHOLE_SIZE_MAX)
 }
 
 /// A merge cannot be refused, so what all replicas write on their own must fit in one frame together.

@@ -19,7 +19,7 @@ use evenkeel_engine::store::Store;
 use evenkeel_wire::reply::Reply;
 
 use super::{Draft, Evaluated, operation_size};
-use crate::diagnostics::buggify::batch_limit;
+use crate::diagnostics::thresholds;
 use crate::encoding::entry::{
     Attachment, CONDITION_COUNT_MAX, Conditions, RequestId, WriteContext,
 };
@@ -105,7 +105,7 @@ impl Evaluated {
     /// Leaves out conditions that cannot fail, if there are many. A key without a pending write keeps its
     /// version until the entry is applied, and after a change of leader the entry has no effect.
     pub(crate) fn drop_certain_conditions(&mut self, group: &Group, store: &Store) {
-        if self.conditions.len() <= batch_limit(KEPT_CONDITION_COUNT, "kept-conditions") {
+        if self.conditions.len() <= thresholds::KEPT_CONDITIONS.or(KEPT_CONDITION_COUNT) {
             return;
         }
         // A key may expire between the entries of a large write.
@@ -134,7 +134,7 @@ impl Evaluated {
         }
         let size = self.leading.iter().map(operation_size).sum::<usize>()
             + by_entry(&self.leading).count() * self.context(group, 0).encode().len();
-        if size <= batch_limit(STRING_SIZE_MAX, "entry-size") {
+        if size <= thresholds::ENTRY_SIZE.or(STRING_SIZE_MAX) {
             return Ok(false);
         } else if LARGE_SIZE_MAX < size {
             return Err(too_many_chunks(LARGE_SIZE_MAX));

@@ -9,7 +9,7 @@ use std::time::Duration;
 use evenkeel_runtime as runtime;
 
 use super::Groups;
-use crate::diagnostics::buggify::batch_limit;
+use crate::diagnostics::thresholds;
 use crate::replication::group::Group;
 use crate::replication::stall::FlushTurn;
 
@@ -29,7 +29,7 @@ impl Groups {
         };
 
         if group.stall.flush_turn == FlushTurn::None
-            && batch_limit(KEY_COUNT_MAX, "flush-turn") < key_count()
+            && thresholds::FLUSH_TURN.or(KEY_COUNT_MAX) < key_count()
         {
             group.stall.flush_turn = FlushTurn::Awaited;
             drop(runtime::spawn(Rc::clone(self).apply_in_turn(group.number)));

@@ -18,6 +18,10 @@ impl Permit {
         previous != Some(Stage::Batched(batch))
     }
 
+    pub(super) fn is_given_up(&self) -> bool {
+        self.state.borrow().client.as_ref().is_some_and(|client| client.is_given_up())
+    }
+
     pub(crate) fn may_run(&self, kind: Kind) -> bool {
         self.state.borrow().slot_queues.allow(self.id, kind, &self.slots)
     }

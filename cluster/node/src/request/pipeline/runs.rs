@@ -171,12 +171,14 @@ impl PipelineOrder {
             } else {
                 nesting
             },
+            client: outer.client.clone(),
             options: outer.options,
             queued_us: outer.queued_us,
             ..State::default()
         };
         PipelineOrder {
             state: Rc::new(RefCell::new(state)),
+            client: Rc::clone(&self.client),
             connection: Rc::clone(&self.connection),
         }
     }

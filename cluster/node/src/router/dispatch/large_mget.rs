@@ -16,6 +16,7 @@ use crate::context::Shards;
 use crate::evaluation::{REPLY_SIZE_MAX, reply_too_large, value_size};
 use crate::placement::Route;
 use crate::request::pipeline::{Caller, Kind, Nesting, PipelineOrder, Slots};
+use crate::request::split::stopping_error;
 use crate::router::dispatch::Router;
 
 /// A batch takes no further shard once its values have this estimated size, in bytes.
@@ -64,7 +65,7 @@ impl Router {
         let caller = Caller::new(&order.nested(Nesting::Innermost));
 
         Some(Execution::Pending(Box::pin(async move {
-            let _permit = entry.permit().await;
+            let Some(_permit) = entry.permit().await else { return stopping_error() };
             let all = || keys.iter().map(|(key, _)| key.clone()).collect();
             let read = async |caller| this.read_in_batches(shards, &keys, &caller).await;
             this.read_isolated(shards, caller, all, read).await

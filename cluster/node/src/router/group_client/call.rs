@@ -512,7 +512,9 @@ impl ShardCall for GroupCall {
         } else if self.client.placement.is_dropped(self.request.group) {
             return Some(Next::Reply(keyspace_dropped(self.may_be_applied())));
         }
-        if 0 < self.attempt_count && self.position.has_earlier_write() {
+        if 0 < self.attempt_count && self.position.is_given_up() {
+            return Some(Next::Reply(timed_out(self.may_be_applied())));
+        } else if 0 < self.attempt_count && self.position.has_earlier_write() {
             return Some(Next::RetryAfterPause);
         }
         let needs_id = self.is_write && self.request.request_id.is_none();

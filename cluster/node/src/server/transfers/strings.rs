@@ -11,6 +11,7 @@ use crate::command::transfer::transfer_key;
 use crate::command::{Invocation, OwnedInvocation, codec};
 use crate::evaluation::STRING_SIZE_MAX;
 use crate::request::pipeline::{Kind, Nesting, PipelineOrder, Slots};
+use crate::request::split::stopping_error;
 use crate::server::Node;
 use crate::work_memory::{NO_MEMORY, Reservation};
 
@@ -36,7 +37,7 @@ impl Node {
         let entry = order.enter(Kind::Exclusive, Slots::None);
         let owned = command.into_owned();
         Some(Execution::Pending(Box::pin(in_task(async move {
-            let _permit = entry.permit().await;
+            let Some(_permit) = entry.permit().await else { return stopping_error() };
             transfer.set(&owned, value_index).await.unwrap_or_else(|error| error)
         }))))
     }

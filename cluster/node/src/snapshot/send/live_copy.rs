@@ -25,6 +25,7 @@ use super::{CHUNK_BYTES, SnapshotSender, Stream};
 use crate::context::{PLACEMENT_GROUP, keyspace_of};
 use crate::diagnostics::buggify::{BuggifyPoint, buggify_at};
 use crate::diagnostics::counters::count;
+use crate::diagnostics::thresholds;
 use crate::encoding::entry::put_bytes;
 use crate::snapshot::DELETED_VERSION;
 use crate::state_machine::{CopyCursor, CopyPart};
@@ -97,7 +98,7 @@ impl SnapshotSender {
         let store = self.storage.store_of(number);
         let key_count: usize = self.context.slots_of(number).map(|slot| store.len_in(slot)).sum();
         let mean_size = store.live_total().bytes / store.len().max(1) as u64;
-        SMALL_SHARD_KEY_COUNT_MAX < key_count
+        thresholds::LIVE_COPY.or(SMALL_SHARD_KEY_COUNT_MAX) < key_count
             || SMALL_SHARD_BYTES_MAX < mean_size * key_count as u64
     }
 }

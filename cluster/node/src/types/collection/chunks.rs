@@ -17,6 +17,7 @@ use super::splice::Splice;
 use super::tree_node::{Stored, Subtree, TreeNode, put_number, take_number};
 use super::{Result, damaged, id_of};
 use crate::diagnostics::buggify::batch_limit;
+use crate::diagnostics::thresholds;
 use crate::evaluation::{
     ChunkPart, Chunking, EvalError, Evaluation, Seen, Update, View, WrittenBytes, announce,
     hidden_keys, past_limit, rejected,
@@ -287,7 +288,7 @@ impl<'v, 'a> Chunks<'v, 'a> {
 
         for child in children {
             if let Some(Stored::Run(run)) = child.stored
-                && batch_limit(KEPT_RUN_SIZE_MIN, "kept-run") <= run.len()
+                && thresholds::KEPT_RUN.or(KEPT_RUN_SIZE_MIN) <= run.len()
             {
                 let start = old.entries.element_offset(&run[0]).expect("a run is in its branch");
                 kept = Some(KeptRun { old_span: start..start + run.len(), new_start: bytes.len() });

@@ -22,7 +22,7 @@ use evenkeel_wire::number::parse_integer;
 use super::leaf::{Edit, LEAF_SIZE_MAX};
 use super::tree_node::{put_number, take_number};
 use super::{Element, Kind, Result, damaged};
-use crate::diagnostics::buggify::batch_limit;
+use crate::diagnostics::thresholds;
 
 /// A lookup reads the elements one by one, so a longer collection is a tree.
 pub(super) const LEN_MAX: usize = 256;
@@ -109,7 +109,7 @@ impl<'v> Compact<'v> {
     }
 
     pub(super) fn is_too_large(&self) -> bool {
-        batch_limit(LEN_MAX, "compact-length") < self.len || SIZE_MAX < self.bytes.len()
+        thresholds::COMPACT_LENGTH.or(LEN_MAX) < self.len || SIZE_MAX < self.bytes.len()
     }
 
     /// Returns the size of the largest name together with its value, as text.

@@ -7,7 +7,7 @@ use super::chunks::{put_marker, put_owner};
 use super::elements::ELEMENT_OVERHEAD;
 use super::sparse_string::SparseString;
 use super::{Collection, Kind, Result, damaged, each, id_of, large_string};
-use crate::diagnostics::buggify::batch_limit;
+use crate::diagnostics::thresholds;
 use crate::evaluation::hidden_keys::{self, CombineRequest, CopyRequest};
 use crate::evaluation::{EvalError, Evaluation, LiveKey, Seen, Update, announce};
 
@@ -67,7 +67,7 @@ impl<'v, 'a> Evaluation<'v, 'a> {
         self.writes.extend(source.has_stale_members().then(|| put_marker(to)));
         let count = source.len() + source.members.len();
         if chunking.copies
-            && batch_limit(DIRECT_SIZE_MAX, "direct-copy")
+            && thresholds::DIRECT_COPY.or(DIRECT_SIZE_MAX)
                 < count * (source.element_size_max + ELEMENT_OVERHEAD)
             && self.adopt_copy([from, to], root, found)?
         {

@@ -27,6 +27,7 @@ use super::tree::Tree;
 use super::tree_node::{put_number, put_sized, take_number};
 use super::{Collection, Kind, Result, damaged, each, too_large};
 use crate::diagnostics::observe::digest;
+use crate::diagnostics::thresholds;
 use crate::evaluation::past_limit;
 
 /// Up to this length, `all` has the order that clients know from small collections in Redis.
@@ -423,7 +424,8 @@ impl<'v, 'a> Collection<'v, 'a> {
     pub(crate) fn remove_ranks(&mut self, ranks: Range<usize>) -> Result<()> {
         self.is_changed |= !ranks.is_empty();
         let kept_count = self.len() - ranks.len();
-        let keeps_few = 4 * kept_count + REBUILD_LEN_MIN < ranks.len()
+        let keeps_few = 4 * kept_count + thresholds::REBUILD_LENGTH.or(REBUILD_LEN_MIN)
+            < ranks.len()
             && kept_count * (self.element_size_max + ELEMENT_OVERHEAD) <= ELEMENT_SIZE_MAX;
         if ranks.is_empty() {
             return Ok(());

@@ -11,6 +11,7 @@ use super::elements::{ELEMENT_OVERHEAD, Element, name_key, remove, score_key};
 use super::leaf::LEAF_SIZE_MAX;
 use super::{Collection, Kind, Result, each};
 use crate::diagnostics::buggify::batch_limit;
+use crate::diagnostics::thresholds;
 
 /// A removal leaves stale members if it could otherwise process more bytes than this.
 const REMOVAL_SIZE_MAX: usize = 2 * 1024 * 1024;
@@ -48,7 +49,7 @@ impl Collection<'_, '_> {
         let size = self.element_size_max + ELEMENT_OVERHEAD;
         let processed = (count * (LEAF_SIZE_MAX + size)).min(self.members.len() * size);
         self.chunks.may_leave_garbage()
-            && batch_limit(REMOVAL_SIZE_MAX, "member-removal") < processed
+            && thresholds::MEMBER_REMOVAL.or(REMOVAL_SIZE_MAX) < processed
     }
 
     /// Removes those of the names that are stale. That alone is no reason to save the collection.

@@ -17,6 +17,7 @@ use super::elements::{ELEMENT_OVERHEAD, REBUILD_LEN_MIN, read_items};
 use super::leaf::{Key, take_item};
 use super::tree_node::{put_number, put_sized, take_number, take_sized};
 use super::{Collection, Element, Result, damaged, each};
+use crate::diagnostics::thresholds;
 use crate::evaluation::VALUE_FRAMING_SIZE;
 
 /// The first byte of the name of an exported entry. The keys of the second tree start with other bytes.
@@ -180,7 +181,7 @@ impl Collection<'_, '_> {
     /// Removes the oldest entries. If few items remain, those are copied instead.
     pub(crate) fn trim(&mut self, count: usize) -> Result<()> {
         let kept = count..self.item_count();
-        if 4 * kept.len() + REBUILD_LEN_MIN < count
+        if 4 * kept.len() + thresholds::REBUILD_LENGTH.or(REBUILD_LEN_MIN) < count
             && kept.len() * self.element_size_max <= 4 * ELEMENT_SIZE_MAX
         {
             let kept = self.export(kept)?;

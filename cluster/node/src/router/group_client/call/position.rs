@@ -65,7 +65,7 @@ impl Position {
 
     pub(super) fn outlook(&self, placement: &Placement) -> Outlook {
         Outlook {
-            has_client: self.callers().any(|caller| caller.order.is_connected()),
+            has_client: self.callers().any(|caller| caller.order.client().is_connected()),
             quorum_heard_us: placement.quorum_heard_us(self.interval.group),
         }
     }
@@ -87,6 +87,12 @@ impl Position {
     pub(super) fn has_earlier_write(&self) -> bool {
         self.permit.as_ref().is_some_and(Permit::has_earlier_write)
             || self.members.iter().any(|it| it.is_first && it.permit.has_earlier_write())
+    }
+
+    /// Returns whether this is a client's own command, and its connection is given up. The steps of a transaction
+    /// have no permit, and go on.
+    pub(super) fn is_given_up(&self) -> bool {
+        self.permit.is_some() && self.callers().any(|caller| caller.order.client().is_given_up())
     }
 
     /// Returns whether earlier reads of the connection are still running.
