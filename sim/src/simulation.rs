@@ -163,6 +163,7 @@ pub(crate) struct World {
     pub(crate) probe_waiters: probes::Waiters,
     /// Set when all faults have ended.
     pub(crate) is_healed: Signal,
+    pub(crate) healed_ns: Cell<u64>,
     /// True once an operator has given the further members of the servers their shards.
     pub(crate) has_spread_shards: Cell<bool>,
     /// True if an admin command had an unknown outcome, so a node may still be executing it.
@@ -362,6 +363,7 @@ fn begin(plan: Plan, run_options: RunOptions) -> Rc<World> {
         stalls: RefCell::default(),
         probe_waiters: probes::Waiters::default(),
         is_healed: Signal::default(),
+        healed_ns: Cell::default(),
         has_spread_shards: Cell::new(false),
         has_unknown_admin_outcome: Cell::new(false),
         script: run_options.script,

@@ -59,7 +59,7 @@ impl Flushed {
 
     #[inline]
     pub(super) fn len_in(&self, slot: u16) -> usize {
-        self.slots.get(&slot).map_or(0, |flushed| flushed.len)
+        if self.len == 0 { 0 } else { self.slots.get(&slot).map_or(0, |flushed| flushed.len) }
     }
 
     /// Returns the generation of a slot's current items.

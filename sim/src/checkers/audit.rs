@@ -11,6 +11,7 @@
 //! | `tables` | without keys and clients, every table is back at its initial size |
 
 use std::rc::Rc;
+use std::time::Duration;
 
 use evenkeel_runtime::simulated;
 
@@ -25,10 +26,14 @@ mod inventory;
 mod keys;
 pub(crate) mod tables;
 
+/// The time for an election, if a heartbeat has just been lost.
+const SETTLING_TIME: Duration = Duration::from_secs(1);
+
 /// Call after the workloads' own checks, because it deletes their keys.
 pub(crate) async fn run(world: &Rc<World>) {
     evenkeel_node::buggify::disable_message_loss();
-    simulated::sleep_true(CONNECT_TIMEOUT).await;
+    let since_healing = Duration::from_nanos(simulated::now_ns() - world.healed_ns.get());
+    simulated::sleep_true(CONNECT_TIMEOUT.saturating_sub(since_healing).max(SETTLING_TIME)).await;
     disk_copies::check(world).await;
     disruptions::check(world).await;
     keys::check(world).await;

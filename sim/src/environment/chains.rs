@@ -23,18 +23,20 @@ pub(super) async fn run(world: Rc<World>, steps: Vec<(Step, Fault)>) {
     let mut roles = None;
     for (step, fault) in steps {
         if let Some(on) = step.on {
-            let reached = world.probe_waiters.next(&world, Trigger { on, delay: step.delay });
+            let trigger = Trigger { on, delay: step.delay };
             if roles.is_some() {
+                let reached = world.probe_waiters.next(&world, trigger);
                 runtime::either(reached, simulated::sleep_true(probe_timeout)).await;
-            } else {
-                let (probe, node) = reached.await;
+            } else if let Some((probe, node)) =
+                world.probe_waiters.next_in_time(&world, trigger).await
+            {
                 roles = Some(assign_roles(&world, node, step.chain));
                 if !world.is_healed.get() {
                     world.note(&format!("{} reaches {}", host_name(node), probe.name()));
                 }
             }
         }
-        // Shrinking may have removed the first step.
+        // The probe may not have come, or shrinking may have removed the first step.
         let nodes = *roles.get_or_insert_with(|| assign_roles(&world, world.leader(), step.chain));
 
         if !step.delay.is_zero() {

@@ -83,7 +83,9 @@ async fn wait_until_due(world: &World, planned: &Fault) -> Fault {
 
 /// Returns the fault as it applies to the node that has reached the probe.
 async fn wait_for_trigger(world: &World, trigger: Trigger, fault: &Fault) -> Fault {
-    let (probe, node) = world.probe_waiters.next(world, trigger).await;
+    let Some((probe, node)) = world.probe_waiters.next_in_time(world, trigger).await else {
+        return fault.clone();
+    };
     if !world.is_healed.get() {
         world.note(&format!("{} reaches {}", host_name(node), probe.name()));
     }
@@ -447,6 +449,7 @@ pub(crate) async fn wait(world: &Rc<World>, lasts: Duration) {
 /// Ends all faults: unblocks links, resumes nodes and clocks, and lets killed nodes restart.
 pub(crate) fn heal(world: &Rc<World>) {
     world.is_healed.set();
+    world.healed_ns.set(simulated::now_ns());
     active_faults::set_links(world);
     network::heal();
     for (node, host) in world.hosts.iter().enumerate() {

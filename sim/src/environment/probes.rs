@@ -7,9 +7,10 @@ use std::fmt::Write as _;
 use std::rc::Rc;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use evenkeel_core::probes::{Probe, set_listener};
-use evenkeel_runtime::simulated;
+use evenkeel_runtime::{Either, either, simulated};
 
 use super::fault::{Fault, NodeIndex};
 use crate::checkers::audit::disk_copies;
@@ -21,6 +22,7 @@ use crate::simulation::{World, world};
 /// A trigger on an area picks one of the probes that were reached this recently, so that frequent ones
 /// get no more faults than others. After this long again, it takes any probe of the area.
 const RECENT_NS: u64 = 700_000_000;
+const PATIENCE: Duration = Duration::from_millis(1_200);
 
 /// Each run has its own process.
 static COUNTS: [AtomicU64; Probe::ALL.len()] = [const { AtomicU64::new(0) }; _];
@@ -42,6 +44,22 @@ struct Waiter {
 }
 
 impl Waiters {
+    /// Like `next`. In a small run, returns `None` after `PATIENCE`, so that a rare probe costs no faults.
+    pub(super) async fn next_in_time(
+        &self,
+        world: &World,
+        trigger: Trigger,
+    ) -> Option<(Probe, NodeIndex)> {
+        let reached = self.next(world, trigger);
+        if !small::is_small(&world.plan) {
+            return Some(reached.await);
+        }
+        match either(reached, simulated::sleep_true(PATIENCE)).await {
+            Either::Left(reached) => Some(reached),
+            Either::Right(()) => None,
+        }
+    }
+
     /// Returns the next probe of a trigger that is reached, and the node that reaches it.
     pub(super) async fn next(&self, world: &World, trigger: Trigger) -> (Probe, NodeIndex) {
         let now_ns = simulated::now_ns();
@@ -68,7 +86,9 @@ pub(crate) fn on_reached(probe: Probe) {
         Some((preferred, until_ns)) if now_ns < until_ns => preferred == probe,
         _ => waiter.trigger.is_on(probe),
     };
-    if let Some(waiter) = world.probe_waiters.0.borrow_mut().extract_if(.., takes).next() {
+    let mut waiters = world.probe_waiters.0.borrow_mut();
+    waiters.retain(|waiter| 1 < Rc::strong_count(waiter)); // The others have given up.
+    if let Some(waiter) = waiters.extract_if(.., takes).next() {
         waiter.reached.set(Some((probe, node)));
         waiter.is_reached.set();
     }

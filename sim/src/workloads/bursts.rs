@@ -8,7 +8,7 @@ use evenkeel_core::probes::Probe;
 use evenkeel_runtime::simulated;
 
 use crate::random::Random;
-use crate::scenarios::plan::{NamedWorkload, Plan};
+use crate::scenarios::plan::{NamedWorkload, Plan, small};
 
 const BURST_COUNT: usize = 4;
 const HALF_DURATION_NS: u64 = 120_000_000;
@@ -20,6 +20,8 @@ pub(crate) struct Bursts {
     planned: Vec<(Range<u64>, u64)>,
     /// The probe at which a task has last stalled, and the end of the burst that meets it.
     at_stall: Cell<Option<(Probe, u64)>>,
+    /// Outside of bursts, clients are this many times as fast as their workload says.
+    usual_speedup: u64,
 }
 
 impl Bursts {
@@ -33,7 +35,11 @@ impl Bursts {
             (at_ns.saturating_sub(HALF_DURATION_NS)..at_ns + HALF_DURATION_NS, random.between(2, 3))
         };
         let count = if plan.knobs.has_workload(NamedWorkload::Bursts) { BURST_COUNT } else { 0 };
-        Bursts { planned: (0..count).map(draw).collect(), at_stall: Cell::default() }
+
+        // The large values of `Eviction` already take most of their run's time.
+        let is_busy = small::is_small(plan) && !plan.knobs.has_workload(NamedWorkload::Eviction);
+        let usual_speedup = if is_busy { 2 } else { 1 };
+        Bursts { planned: (0..count).map(draw).collect(), at_stall: Cell::default(), usual_speedup }
     }
 
     /// Starts a burst for the clients of the probe's protocol, unless the run has no bursts.
@@ -52,7 +58,7 @@ impl Bursts {
 
     /// Returns the longest pause that a client makes now.
     pub(super) fn think_us(&self, usual_us: u64) -> u64 {
-        self.current().map_or(usual_us, |_| usual_us / SPEEDUP)
+        usual_us / self.current().map_or(self.usual_speedup, |_| SPEEDUP)
     }
 
     /// Returns how many of its keys a client uses now.

@@ -130,7 +130,16 @@ fn declared(command: &[Vec<u8>]) -> Option<&'static CommandInfo> {
             .split('|')
             .all(|name| words.next().is_some_and(|word| word.eq_ignore_ascii_case(name.as_bytes())))
     };
-    models().find(is_named)?.declared.as_ref()
+    // Splitting each name would take most of the time.
+    let first = command.first()?;
+    let may_match = |model: &&Model| {
+        model
+            .name
+            .as_bytes()
+            .get(..first.len())
+            .is_some_and(|start| start.eq_ignore_ascii_case(first))
+    };
+    models().filter(may_match).find(is_named)?.declared.as_ref()
 }
 
 /// Returns whether a command or subcommand, such as `get`, has a model. A command with subcommands

@@ -45,7 +45,7 @@ pub(super) async fn check(world: &Rc<World>) {
     };
     world.note(&format!("the audit begins {event}"));
     let has_ended = disrupt(world, disruption, &mut random).await.is_some();
-    if !has_ended || !settle(world).await {
+    if !has_ended || !settle(world, disruption).await {
         return world.fail(
             ORACLE,
             format!("the cluster does not converge after {event}"),
@@ -87,14 +87,17 @@ async fn disrupt(world: &Rc<World>, disruption: Disruption, random: &mut Random)
         }
         Disruption::Drain => {
             operator::drain(world, random.below(world.hosts.len() as u64) as usize).await;
-            settle(world).await.then_some(())?;
+            settle(world, disruption).await.then_some(())?;
             operator::balance(world).await;
         }
     }
     Some(())
 }
 
-async fn settle(world: &World) -> bool {
-    simulated::sleep_true(CONNECT_TIMEOUT).await;
+async fn settle(world: &World, disruption: Disruption) -> bool {
+    // A drain breaks no link.
+    let pause =
+        if disruption == Disruption::Drain { super::SETTLING_TIME } else { CONNECT_TIMEOUT };
+    simulated::sleep_true(pause).await;
     is_done_within(CONVERGE_TIMEOUT, converge(world)).await
 }

@@ -75,6 +75,7 @@ const ALLOWANCES: &[(Allowance, &str)] = &[
     (PerShard(1), "::KeySamples ::Bounds Placement.colocations"),
     (PerMember(1), "peer_health::Report report_gossip::Report"),
     (PerMember(4), "ConditionTracker.tracked"),
+    (Fixed(64), "Sentinel.asked_names"),
     (Fixed(65), "Metrics.errors"),
     (Fixed(256), "RecentEvents.events"),
     // Caches that only a new entry shortens.

@@ -59,8 +59,8 @@ const OUTAGES: [Family; 6] = [
 /// By this time, the cluster has its leaders, keyspaces and first keys.
 const START: Duration = Duration::from_millis(900);
 /// No fault begins this late in a run, so that clients see what the last one has done.
-const END: Duration = Duration::from_millis(1_000);
-const REPETITION_COUNT_MAX: u32 = 6;
+const END: Duration = Duration::from_millis(500);
+const REPETITION_COUNT_MAX: u32 = 12;
 
 /// Returns whether a seed is a small one, if no scenario is chosen.
 pub fn is_default(seed: u64) -> bool {
@@ -143,7 +143,7 @@ fn draw_cluster(seed: u64, needs: &[Need], random: &Random) -> Plan {
         client_count: 1,
         think: Duration::from_millis(200),
         objects: vec![ObjectKind::Register; 2],
-        duration: Duration::from_secs(6),
+        duration: Duration::from_secs(8),
         knobs,
         clocks: vec![(0, 0); node_count],
         faults: Vec::new(),
@@ -253,7 +253,7 @@ fn draw_length(plan: &Plan, leads_to_probe: bool, random: &mut Random) -> Durati
 fn repetitions(plan: &Plan, length: Duration, random: &mut Random) -> Vec<Duration> {
     let heartbeat = Duration::from_micros(plan.knobs.heartbeat_us);
     let span = plan.duration - START - END;
-    let period = (length + 20 * heartbeat).max(span / REPETITION_COUNT_MAX);
+    let period = (length + 12 * heartbeat).max(span / REPETITION_COUNT_MAX);
     let first = START + period.min(span / 2).mul_f64(random.below(100) as f64 / 100.0);
 
     (0..).map(|number| first + number * period).take_while(|at| *at < START + span).collect()
@@ -289,8 +289,9 @@ impl Repeated<'_> {
                 plan.knobs.add_trigger(&fault, trigger.expect("a subject names probes"));
             }
 
-            // A fault script has its own length, and the cluster must recover from a readmission.
-            if matches!(fault, Fault::Script { .. } | Fault::Readmit { .. }) {
+            // A fault script has its own length, the cluster must recover from a readmission, and a node serves only
+            // four backups at a time.
+            if matches!(fault, Fault::Script { .. } | Fault::Readmit { .. } | Fault::Backup) {
                 times.nth(1);
             }
             plan.faults.push(Planned { at, fault });

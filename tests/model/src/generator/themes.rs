@@ -13,7 +13,7 @@ use crate::value::Type;
 const ELEMENT_SIZE: usize = 200;
 const ELEMENT_COUNT: usize = 48;
 /// A generated TTL is at most this long, or longer than a day.
-pub const SHORT_LIFETIME_MS_MAX: usize = 10_000;
+pub const SHORT_LIFETIME_MS_MAX: usize = 4_000;
 
 /// A set of related commands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
