@@ -46,7 +46,7 @@ fn each_command_keeps_its_request_and_its_reply_across_slices() {
     for (ticket, number) in tickets.into_iter().zip(0..) {
         assert_eq!(ticket.now_or_never(), Some(Reply::Integer(number)));
     }
-    let slice = slice.0.unwrap();
+    let slice = slice.slice.unwrap();
     assert_eq!(slice.borrow().commands.capacity(), 0, "an idle connection keeps no long slice");
 }
 
