@@ -36,8 +36,8 @@ const NODE_SOURCE: &str = "cluster/node/src/";
 
 /// The top-level modules of a crate. A module may import only those listed after it, which
 /// rules out cycles.
-const NODE_MODULES: &str = "fuzzing server rebalancer health cluster warm_restart recovery multi_master \
-    primary_replica eviction router maintenance snapshot replication memory_pool cache request pubsub placement \
+const NODE_MODULES: &str = "fuzzing server rebalancer eviction health cluster warm_restart recovery multi_master \
+    primary_replica router maintenance snapshot replication memory_pool cache request pubsub placement \
     gossip transport state_machine storage leases task command types evaluation api pipeline \
     protocol_events encoding context long_work work_memory config error diagnostics";
 
