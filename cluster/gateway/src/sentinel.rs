@@ -6,6 +6,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 
 use evenkeel_node::node::RedisNode;
+use tokio::sync::Notify;
 
 pub(crate) mod events;
 
@@ -23,6 +24,8 @@ pub(crate) struct Sentinel {
     listed_names: RefCell<Vec<String>>,
     /// The other service names that clients have asked for.
     asked_names: RefCell<BTreeSet<String>>,
+    /// Events are derived only from the first use on, so that must be noticed before the master can change.
+    pub(crate) first_use: Notify,
 }
 
 impl Sentinel {
@@ -37,6 +40,9 @@ impl Sentinel {
     /// Records that a client uses this node as a sentinel for a service.
     pub(crate) fn record_use(&self, name: &str) {
         let mut names = self.asked_names.borrow_mut();
+        if names.is_empty() {
+            self.first_use.notify_one();
+        }
         if names.len() < ASKED_NAME_COUNT_MAX {
             names.insert(name.to_owned());
         }

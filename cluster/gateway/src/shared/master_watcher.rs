@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use evenkeel_node::api::KEYSPACE_DEFAULT;
 use evenkeel_node::node::RedisNode;
-use evenkeel_runtime::{Task, next_tick, spawn};
+use evenkeel_runtime::{Task, either, next_tick, spawn};
 
 use crate::sentinel::SWITCH_CHANNEL;
 use crate::sentinel::events::{Event, KnownNodes};
@@ -19,7 +19,7 @@ pub(crate) fn start<S: Service>(shared: Rc<Shared<S>>) -> Task<()> {
     spawn(async move {
         let mut known = KnownNodes::default();
         loop {
-            next_tick(WATCH_INTERVAL).await;
+            either(next_tick(WATCH_INTERVAL), shared.sentinel.first_use.notified()).await;
             if shared.may_have_sentinel_subscribers() {
                 known.update(shared.redis_nodes()).iter().for_each(|event| shared.announce(event));
             } else {
