@@ -20,7 +20,7 @@ const ROLES: [&str; 6] = ["expire", "poll", "wait", "wait", "abandon", "abandon"
 /// A primary-replica keyspace with `acks async`.
 const ASYNC: u8 = 216;
 const TTL: Duration = Duration::from_millis(30);
-const POLL_COUNT: u64 = 6;
+const POLL_COUNT: u64 = 10;
 /// The number of writes in an abandoned pipeline.
 const WRITE_COUNT: u64 = 4;
 

@@ -141,7 +141,7 @@ fn draw_cluster(seed: u64, needs: &[Need], random: &Random) -> Plan {
         node_count,
         victim: random.child("victim").below(node_count as u64) as usize,
         client_count: 1,
-        think: Duration::from_millis(200),
+        think: Duration::from_millis(20),
         objects: vec![ObjectKind::Register; 2],
         duration: Duration::from_secs(8),
         knobs,
