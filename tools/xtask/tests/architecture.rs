@@ -42,7 +42,7 @@ const NODE_MODULES: &str = "fuzzing server rebalancer eviction health cluster wa
     protocol_events encoding context long_work work_memory config error diagnostics";
 
 /// These parts of `request` are listed as `pipeline`, because `api` exports their types.
-const PIPELINE_PARTS: [&str; 2] = ["pipeline", "slice"];
+const PIPELINE_PARTS: [&str; 3] = ["pipeline", "slice", "client_state"];
 
 const GATEWAY_MODULES: &str = "gateway connection thrift http grpc rest commands console listener \
     telemetry api backup node shared memory prefetch redaction settings push topology script_cache clients \
