@@ -116,8 +116,8 @@ pub(crate) fn cargo(root: &Path, arguments: &[&str]) -> Result<(), Error> {
 /// mimalloc settings. A simulation is short and small, so zeroing huge pages would be wasted work.
 const ALLOCATOR: [(&str, &str); 2] = [("MIMALLOC_ALLOW_THP", "0"), ("MIMALLOC_PURGE_DELAY", "-1")];
 
-/// A simulation that takes longer than this in real time is considered hung.
-const REAL_TIME_MAX: Duration = Duration::from_secs(600);
+/// A simulation that takes more CPU time than this is considered hung.
+const CPU_TIME_MAX: Duration = Duration::from_secs(600);
 
 /// The Cargo profile for long campaigns.
 pub(crate) const CAMPAIGN_PROFILE: &str = "sim-campaign";
@@ -257,7 +257,7 @@ impl Simulator {
         arguments.extend_from_slice(extra);
         let mut command = self.command(&arguments);
         command.envs(environment.iter().copied());
-        // The command runs under coreutils' `timeout`, so a hung run cannot block the campaign.
+        // The command's CPU time is limited, so a hung run cannot block the campaign, and a starved one finishes.
         let output = command.output().map_err(|error| self.spawn_error(error))?;
         let stdout = String::from_utf8_lossy(&output.stdout);
         let stderr = String::from_utf8_lossy(&output.stderr);
@@ -287,8 +287,8 @@ impl Simulator {
     }
 
     fn command(&self, arguments: &[String]) -> Command {
-        let mut command = Command::new("timeout");
-        command.arg(REAL_TIME_MAX.as_secs().to_string()).arg(&self.binary).args(arguments);
+        let mut command = Command::new("prlimit");
+        command.arg(format!("--cpu={}", CPU_TIME_MAX.as_secs())).arg(&self.binary).args(arguments);
         command.stdin(Stdio::null()).envs(ALLOCATOR);
         command.envs(self.counters.iter().map(|pattern| ("LLVM_PROFILE_FILE", pattern)));
         command
