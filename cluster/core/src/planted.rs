@@ -339,8 +339,6 @@ planted_bugs! {
     RunOvertakes => "node/run-overtakes",
     /// The commands of a run are repeated after an unknown outcome.
     RunRepeated => "node/run-repeated",
-    /// After a disconnect, a command of a run starts although the one before it was only given up.
-    AbandonedRunContinues => "node/abandoned-run-continues",
     /// After a disconnect, a pipeline goes on behind a write that has timed out or was dropped.
     UnknownWriteOvertaken => "node/unknown-write-overtaken",
     /// A write whose keyspace is dropped is refused, although an earlier attempt may have taken effect.

@@ -1,5 +1,7 @@
 use bytes::Bytes;
 
+use futures_util::FutureExt;
+
 use super::*;
 
 /// Returns what the client would receive now.
