@@ -22,14 +22,14 @@ use crate::workloads::keyspaces::probe::{self, Probe};
 const ORACLE: &str = "expiry";
 /// The time in which an idle node deletes an expired key, even a spilled one.
 const DELETION_DELAY_MAX: Duration = Duration::from_secs(2);
-/// One small run in this many is checked, and every second one in which keys are spilled.
+/// One small run in this many is checked, and each in which keys are spilled.
 const RUNS_PER_CHECK: u64 = 6;
 
 /// Call when the cluster has converged, before any key is read back.
 pub(crate) async fn check(simulation: &World) {
     let plan = &simulation.plan;
-    let one_in = if plan.knobs.has_point("node/shelve-all") { 2 } else { RUNS_PER_CHECK };
-    let is_due = small::is_small(plan) && Random::new(plan.seed, ORACLE).below(one_in) == 0;
+    let is_drawn = Random::new(plan.seed, ORACLE).below(RUNS_PER_CHECK) == 0;
+    let is_due = small::is_small(plan) && (is_drawn || plan.knobs.has_point("node/shelve-all"));
     if !is_due || clock_error_ms(plan) != 0 {
         return;
     }
