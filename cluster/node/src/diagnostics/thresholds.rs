@@ -8,7 +8,7 @@ use super::buggify::{self, BuggifyPoint, buggify_at};
 const COUNTS: &[usize] = &[3, 1, 8];
 const BYTES: &[usize] = &[3, 64, 1024];
 
-/// A name by which a seed selects the threshold, and the sizes that it draws from. A scenario file gets the first.
+/// A name by which a seed selects the threshold, and the sizes that a small seed draws from. Other runs get the first.
 #[derive(Clone, Copy)]
 pub(crate) struct Threshold(&'static str, &'static [usize]);
 
@@ -36,8 +36,8 @@ pub(crate) const ENTRY_SIZE: Threshold = Threshold("entry-size", BYTES);
 pub(crate) const KEPT_CONDITIONS: Threshold = Threshold("kept-conditions", COUNTS);
 /// The replicas of a shard flush it in turns.
 pub(crate) const FLUSH_TURN: Threshold = Threshold("flush-turn", COUNTS);
-/// A shard travels as a live copy.
-pub(crate) const LIVE_COPY: Threshold = Threshold("live-copy", &[64, 3]);
+/// A shard travels as a live copy. The other kind of snapshot needs small steps too, so the first size is not small.
+pub(crate) const LIVE_COPY: Threshold = Threshold("live-copy", &[16 * 1024, 3]);
 /// A multi-master collection is sent in parts.
 pub(crate) const SENT_WHOLE: Threshold = Threshold("sent-whole", BYTES);
 /// A forwarded reply is decoded.

@@ -95,7 +95,7 @@ fn execute(job: &Job) -> Result<Ended, String> {
         return Err(format!("unknown planted bug `{bug}`"));
     }
     buggify::enable(&repro.plan.knobs.buggify)?;
-    if repro.plan.written.is_none() {
+    if small::feature(&repro.plan).is_some() {
         evenkeel_node::buggify::draw_thresholds(repro.plan.seed);
     }
     if job.log {
