@@ -15,12 +15,22 @@ use crate::checkers::history_text::{push_answer, push_step};
 use crate::checkers::model::Step;
 use crate::environment::fault::NodeIndex;
 use crate::reports::repro::DecisionRecord;
-use crate::scenarios::plan::Plan;
+use crate::scenarios::plan::{Plan, small};
 use crate::simulation::{World, world};
 
-/// Starts all main clients. They send requests until the simulation stops them.
+/// The number of the first node's watcher. No other main client has such a number.
+const FIRST_WATCHER: u32 = 80;
+
+/// Starts all main clients, and in a small run a watcher for each node. They send requests until the simulation stops
+/// them.
 pub(crate) fn start_all(world: &Rc<World>) {
-    for client in 0..world.plan.client_count as u32 {
+    let has_watcher = |client: &u32| match &world.script {
+        None => small::is_small(&world.plan),
+        Some(records) => records.iter().any(|it| (it.role(), it.client) == (None, *client)),
+    };
+    let watchers = (FIRST_WATCHER..).take(world.plan.node_count).filter(has_watcher);
+
+    for client in (0..world.plan.client_count as u32).chain(watchers) {
         let address = IpAddr::from([10, 0, 1, client as u8 + 1]);
         let name = format!("client-{client}");
         match &world.script {
@@ -46,7 +56,10 @@ async fn run_recorded(number: u32) {
 }
 
 async fn run(number: u32) {
-    clients::run(&*world(), number).await;
+    match number.checked_sub(FIRST_WATCHER) {
+        Some(node) => clients::watch(&*world(), number, node as NodeIndex).await,
+        None => clients::run(&*world(), number).await,
+    }
 }
 
 impl ClientContext for World {

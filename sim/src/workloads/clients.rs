@@ -27,6 +27,10 @@ pub(super) const UNKNOWN_COUNT_MAX: u64 = 48;
 /// Maximum number of redirects that a client follows for one request.
 const MOVED_COUNT_MAX: u32 = 5;
 
+/// The longest pause between two reads of a watcher. It waits this many times as long before it connects again.
+const WATCH_PAUSE_MAX: Duration = Duration::from_millis(4);
+const RECONNECT_FACTOR: u32 = 15;
+
 /// The interface between a client and the run that it is part of.
 pub trait ClientContext {
     /// Returns the plan of the run.
@@ -79,24 +83,33 @@ pub enum Choice {
 /// Runs one client until the run stops its clients.
 pub async fn run(world: &impl ClientContext, number: u32) {
     let plan = world.plan();
-    let random = Random::new(plan.seed, &format!("client {number}"));
-    let mut client = Client {
-        number,
-        workload: Workload::new(random.child("requests"), number, plan.knobs.padding),
-        random: random.child("habits"),
-        session: None,
-        node: 0,
-        due_ns: 0,
-        cold_next: number as usize,
-    };
+    let mut client = Client::new(plan, number);
     while world.asks() {
         client.step(world).await;
-        let think_us = client.random.below(plan.think.as_micros() as u64 + 1);
-        let think = Duration::from_micros(think_us.max(1));
-        client.due_ns = world.now_ns() + think.as_nanos() as u64;
-        runtime::sleep(think).await;
+        client.think(world, plan.think).await;
     }
     // This records only when the client stopped.
+    client.decide(world, Choice::Connect);
+}
+
+/// Reads through one node for the whole run. Other clients wait for their writes during a fault, and so would miss
+/// the moments in which a node serves an outdated state.
+pub async fn watch(world: &impl ClientContext, number: u32, node: NodeIndex) {
+    let mut client = Client::new(world.plan(), number);
+    let request = Request { steps: vec![(0, Action::Get)], shape: Shape::Single };
+    while world.asks() {
+        if client.session.is_none() {
+            client.connect_to(world, node).await;
+        } else {
+            let object = client.random.below(world.plan().objects.len() as u64) as usize;
+            if client.ask(world, object, &request).await.is_none() {
+                client.session = None;
+            }
+        }
+
+        let factor = if client.session.is_some() { 1 } else { RECONNECT_FACTOR };
+        client.think(world, WATCH_PAUSE_MAX * factor).await;
+    }
     client.decide(world, Choice::Connect);
 }
 
@@ -114,6 +127,26 @@ struct Client {
 }
 
 impl Client {
+    fn new(plan: &Plan, number: u32) -> Client {
+        let random = Random::new(plan.seed, &format!("client {number}"));
+        Client {
+            number,
+            workload: Workload::new(random.child("requests"), number, plan.knobs.padding),
+            random: random.child("habits"),
+            session: None,
+            node: 0,
+            due_ns: 0,
+            cold_next: number as usize,
+        }
+    }
+
+    async fn think(&mut self, world: &impl ClientContext, time_max: Duration) {
+        let think_us = self.random.below(time_max.as_micros() as u64 + 1);
+        let think = Duration::from_micros(think_us.max(1));
+        self.due_ns = world.now_ns() + think.as_nanos() as u64;
+        runtime::sleep(think).await;
+    }
+
     /// Sends one request or makes one connection attempt.
     async fn step(&mut self, world: &impl ClientContext) {
         // Occasionally switch to another node.

@@ -1,5 +1,6 @@
 //! Small seeds: one feature on a few shards for a few seconds, with two kinds of fault. The first, or a chain of
-//! faults, is repeated at one probe. The second leads to that probe, or hits other probes of the workload.
+//! faults, is repeated at one probe. The second leads to that probe, or hits other probes of the workload. Brief
+//! faults come in between.
 //! See docs/internals/simulator.md for the reasons.
 //!
 //! **Invariant.** Each choice has its own stream, and lists are drawn from by name. A new feature, probe or setting
@@ -56,6 +57,9 @@ const OUTAGES: [Family; 6] = [
     Family::OneWay,
 ];
 
+const BRIEF: [Family; 4] =
+    [Family::Resets, Family::Transfers, Family::LeaderPauses, Family::SlowLinks];
+
 /// By this time, the cluster has its leaders, keyspaces and first keys.
 const START: Duration = Duration::from_millis(900);
 /// No fault begins this late in a run, so that clients see what the last one has done.
@@ -102,6 +106,9 @@ pub fn plan(seed: u64, mode: Option<Replication>) -> Plan {
         Need::ColdValues.apply(&mut plan, &random);
     }
     super::one_failure::select(&mut plan);
+    if !plan.knobs.has_workload(NamedWorkload::OneFailure) {
+        add_brief_faults(&mut plan, &mut random.child("brief faults"));
+    }
     plan.faults.sort_by_key(|planned| planned.at);
     plan
 }
@@ -229,6 +236,19 @@ fn draw_faults(plan: &mut Plan, subject: &Subject, probe: Probe, needs: &[Need],
         None => Repeated { family: *second.pick(&OUTAGES), name: "", on: &areas },
     };
     repeated.schedule(plan, &mut second);
+}
+
+/// Adds faults that cause retries and changes of leader, but make no client wait for long.
+fn add_brief_faults(plan: &mut Plan, random: &mut Random) {
+    let length = Duration::from_micros(2 * plan.knobs.heartbeat_us);
+    for at in repetitions(plan, length, random) {
+        let family = *random.pick(&BRIEF);
+        let fault = families::draw_lasting(plan, family, length, random);
+        // An equal fault of a chain or with a trigger would pass that on.
+        if plan.knobs.step_of(&fault).is_none() && plan.knobs.trigger_of(&fault).is_none() {
+            plan.faults.push(Planned { at, fault });
+        }
+    }
 }
 
 /// Draws about one of the timeouts: those of an election, a lock, a silent peer or a lost member.
