@@ -18,15 +18,15 @@ use crate::reports::repro::DecisionRecord;
 use crate::scenarios::plan::{Plan, small};
 use crate::simulation::{World, world};
 
-/// The number of the first node's watcher. No other main client has such a number.
+/// The number of the first node's watcher. A small run has fewer other clients.
 const FIRST_WATCHER: u32 = 80;
 
 /// Starts all main clients, and in a small run a watcher for each node. They send requests until the simulation stops
 /// them.
 pub(crate) fn start_all(world: &Rc<World>) {
-    let has_watcher = |client: &u32| match &world.script {
-        None => small::is_small(&world.plan),
-        Some(records) => records.iter().any(|it| (it.role(), it.client) == (None, *client)),
+    let has_watcher = |client: &u32| {
+        let is_own = |record: &DecisionRecord| (record.role(), record.client) == (None, *client);
+        small::is_small(&world.plan) && world.script.as_ref().is_none_or(|it| it.iter().any(is_own))
     };
     let watchers = (FIRST_WATCHER..).take(world.plan.node_count).filter(has_watcher);
 
@@ -56,9 +56,10 @@ async fn run_recorded(number: u32) {
 }
 
 async fn run(number: u32) {
-    match number.checked_sub(FIRST_WATCHER) {
-        Some(node) => clients::watch(&*world(), number, node as NodeIndex).await,
-        None => clients::run(&*world(), number).await,
+    let world = &*world();
+    match (number as usize) < world.plan.client_count {
+        true => clients::run(world, number).await,
+        false => clients::watch(world, number, (number - FIRST_WATCHER) as NodeIndex).await,
     }
 }
 
