@@ -116,6 +116,23 @@ impl Expected {
             _ => false,
         }
     }
+
+    /// Descends into nested arrays as far as their lengths agree. Returns the indexes of the first element that is
+    /// not allowed, and what is expected and returned there.
+    pub(crate) fn first_difference<'a>(
+        &'a self,
+        reply: &'a Reply,
+    ) -> (Vec<usize>, &'a Expected, &'a Reply) {
+        let (mut path, mut expected, mut reply) = (Vec::new(), self, reply);
+        while let (Expected::Array(all), Reply::Array(replies)) = (expected, reply)
+            && all.len() == replies.len()
+            && let Some(index) = all.iter().zip(replies).position(|(one, reply)| !one.allows(reply))
+        {
+            path.push(index);
+            (expected, reply) = (&all[index], &replies[index]);
+        }
+        (path, expected, reply)
+    }
 }
 
 impl Reply {

@@ -343,11 +343,20 @@ fn describe(operation: &Operation, mut mismatches: Mismatches) -> String {
     let short = |text: String| String::from_iter(text.chars().take(CHARACTER_COUNT_MAX));
     let position = mismatches.iter().map(|(position, _)| *position).max().unwrap_or(0);
     mismatches.retain(|(other, _)| *other == position);
-    let expected = BTreeSet::from_iter(mismatches.iter().map(|(_, it)| short(it.to_string())));
     let commands = Vec::from_iter(operation.steps[..=position].iter().map(|(it, _)| it.clone()));
     let Outcome::Replied(reply) = &operation.steps[position].1 else {
         unreachable!("only a reply can be a mismatch")
     };
+
+    // The difference in a long reply may lie beyond the text that is shown.
+    let is_long = CHARACTER_COUNT_MAX < reply.to_string().len();
+    let describe = |expected: &Expected| match expected.first_difference(reply) {
+        (path, expected, found) if is_long && !path.is_empty() => {
+            short(format!("{expected} instead of {found} at the indexes {path:?}"))
+        }
+        _ => short(expected.to_string()),
+    };
+    let expected = BTreeSet::from_iter(mismatches.iter().map(|(_, it)| describe(it)));
     format!(
         "`{}` returned {}, but the model expects {}",
         short(text::print(&commands)),
