@@ -72,6 +72,20 @@ fn an_entry_goes_to_all_blocked_readers_and_to_one_consumer_of_each_group() {
 }
 
 #[test]
+fn a_read_that_times_out_delivers_no_pending_entry_again() {
+    let node = Standalone::start(&[]);
+    let client = &mut node.connect();
+    let largest = format!("{0}-{0}", u64::MAX);
+    check(client, &format!("XADD s {largest} f v"), "Bulk");
+    check(client, "XGROUP CREATE s g 0", "OK");
+    assert_eq!(words(client.ask("XREADGROUP GROUP g c STREAMS s >")), format!("s {largest} f v"));
+
+    check(client, "XREADGROUP GROUP g c BLOCK 10 STREAMS s >", "Null");
+    let pending = words(client.ask("XPENDING s g - + 1"));
+    assert!(pending.ends_with(" Integer(1)"), "{pending}");
+}
+
+#[test]
 #[ignore = "ci"]
 fn the_largest_entries_are_delivered_and_claimed() {
     let node = Standalone::start(&[]);

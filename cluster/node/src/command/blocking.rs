@@ -12,7 +12,7 @@ use evenkeel_wire::peer::pubsub::waits::Query;
 use evenkeel_wire::table::{FLAG_BLOCKING, FLAG_DENYOOM, FLAG_WRITE};
 
 use super::handlers::arguments::parse_score;
-use super::handlers::streams::Read;
+use super::handlers::streams::{AFTER_ALL_IDS, Read};
 use super::registry::DataCommand;
 use super::{Invocation, OwnedInvocation, codec};
 use crate::evaluation::{Seen, View};
@@ -173,13 +173,12 @@ impl BlockingPop {
         open.map(|(at, key)| (at, codec::last_id_query(key)))
     }
 
-    /// Returns an `XREADGROUP` that creates the consumer or marks it as seen, but gets no entry. It
-    /// asks for the pending entries after an id that no stream reaches.
+    /// Returns an `XREADGROUP` that creates the consumer or marks it as seen, but gets no entry.
     pub(crate) fn without_delivery(&self) -> OwnedInvocation {
         assert!(matches!(self.wanted, Wanted::Delivery(_)), "only `XREADGROUP` has a consumer");
         let mut arguments = self.command.arguments().to_vec();
         let first_id = arguments.len() - self.keys.len();
-        arguments[first_id..].fill(format!("{}-{}", u64::MAX, u64::MAX - 1).into());
+        arguments[first_id..].fill(AFTER_ALL_IDS.into());
         self.command.borrowed().with_arguments(OwnedCommand { arguments })
     }
 

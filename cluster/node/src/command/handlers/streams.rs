@@ -5,7 +5,7 @@ use evenkeel_wire::command::CommandError;
 use evenkeel_wire::reply::Reply;
 
 use self::ids::{NewId, id_reply, parse_id, parse_interval};
-pub(crate) use self::read::{Read, backlog, probe};
+pub(crate) use self::read::{AFTER_ALL_IDS, Read, backlog, probe};
 use self::trim::Trim;
 use super::arguments::{argument, integer, keyword};
 use super::collections::{End, count_reply, count_true, len, returns, row};

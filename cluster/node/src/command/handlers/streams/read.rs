@@ -22,6 +22,9 @@ use crate::types::collection::{Collection, Result, each};
 /// This many entries are read together even if they may be too large for the reply.
 const STEP_LEN_MIN: usize = 8;
 const IN_GROUP_READ: &str = " in XREADGROUP with GROUP option";
+/// Asks `XREADGROUP` for the pending entries after the largest id. That id itself means `>`, as in Redis, so this is
+/// the one before it, marked by a leading zero.
+pub(crate) const AFTER_ALL_IDS: &str = "18446744073709551615-018446744073709551614";
 
 /// The arguments of `XREAD` or `XREADGROUP`.
 #[derive(Default)]
@@ -265,6 +268,7 @@ fn redeliver(
 fn parse_group_id(text: &[u8]) -> Result<Option<Id>> {
     match text {
         b">" => Ok(None),
+        _ if text == AFTER_ALL_IDS.as_bytes() => Ok(Some(Id::MAX)),
         [id @ (b'$' | b'+')] => Err(rejected(format!(
             "ERR The {id} ID is meaningless in the context of XREADGROUP: you want to read the history of this \
              consumer by specifying a proper ID, or use the > ID to get new messages. The {id} ID would just \
