@@ -91,6 +91,12 @@ impl InSync {
         let items = |member| running(world, map, member)?.cached_items(id);
         let may_evict = world.is_healed.get()
             || entry.name != "shared" && entry.memory_bytes_max < AMPLE_BYTES_MIN;
+        // The memory pool takes keys from a keyspace that is within its own budget.
+        let has_lost_keys_to_pool = |member| {
+            let all = running(world, map, member).map(|it| it.keyspaces()).unwrap_or_default();
+            let own = all.iter().find(|it| it.id == Some(id.keyspace.0));
+            own.is_some_and(|it| it.pool_bytes.is_some() && it.evicted_keys != 0)
+        };
         let own = std::cell::LazyCell::new(|| items(primary.node));
         // A replica that has restarted has no copy.
         for (replica, copy) in listed.into_iter().filter_map(|it| Some((it, items(it)?))) {
@@ -99,10 +105,12 @@ impl InSync {
             for (key, (_, expires_at_ms)) in own.iter().chain(&copy) {
                 let one = own.get(key);
                 let other = copy.get(key);
-                let may_be_absent = may_evict || *expires_at_ms != 0;
+                let lacking = if one.is_none() { primary.node } else { replica };
+                let may_be_absent =
+                    || may_evict || *expires_at_ms != 0 || has_lost_keys_to_pool(lacking);
                 require!(
                     "in-sync-copies-are-equal",
-                    one == other || may_be_absent && one.and(other).is_none(),
+                    one == other || one.and(other).is_none() && may_be_absent(),
                     "has committed all writes, and {} {}, but on {replica:?}, which the map or an open \
                      proposal lists as in sync, it {}",
                     word(key),
