@@ -31,6 +31,12 @@ pub enum ProtocolEvent<'a> {
         core: &'a Replica,
         effect: &'a Effect,
     },
+    /// The node appends an entry to its log, in a record with this commit index.
+    EntryAppended {
+        group: u32,
+        index: u64,
+        commit: u64,
+    },
     Applied(&'a AppliedEntry<'a>),
     /// A copy of a disk has this entry, which its node had applied.
     EntryCopied {

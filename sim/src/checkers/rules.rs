@@ -52,6 +52,8 @@ pub(crate) struct Rules {
     invalidations: invalidations::Invalidations,
     versions: versions::Versions,
     rebalancer: rebalancer::Rebalancer,
+    /// By node and group, the number of entries that the last appended one does not record as committed.
+    last_batches: BTreeMap<(NodeIndex, u32), u64>,
     /// The newest map that any node has had.
     map: Option<PlacementMap>,
 }
@@ -109,6 +111,12 @@ impl Rules {
     /// Describes the first entry of each group in which the latest copy of a disk differs from what was applied.
     pub(crate) fn take_wrong_entries(&mut self) -> BTreeMap<u32, String> {
         std::mem::take(&mut self.entries.wrong_copies)
+    }
+
+    /// Returns the number of entries in the last batches of a node's groups.
+    pub(crate) fn last_batches_len(&self, node: NodeIndex) -> usize {
+        let batches = self.last_batches.range((node, 0)..=(node, u32::MAX));
+        batches.map(|(_, len)| *len as usize).sum()
     }
 
     /// Releases a replica that discards its data from its acknowledgements.
@@ -192,6 +200,9 @@ impl Rules {
     /// Handles the events that violate nothing by themselves.
     fn record(&mut self, node: NodeIndex, event: &ProtocolEvent<'_>) {
         match *event {
+            ProtocolEvent::EntryAppended { group, index, commit } => {
+                self.last_batches.insert((node, group), index.saturating_sub(commit));
+            }
             ProtocolEvent::KeysRead { id, keys, index } => {
                 self.entries.reads.add(id, keys, index.0)
             }

@@ -17,7 +17,6 @@
 //! The engine reports completed I/O as events. `Storage::complete` passes each event to the task
 //! that waits for it.
 
-use crate::error::FatalError;
 use std::cell::{Cell, Ref, RefCell, RefMut};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -40,6 +39,8 @@ use self::uncommitted::Uncommitted;
 use crate::api::{LatencyHistogram, NodeStatus};
 use crate::context::{DEFAULT_ID, NodeContext, StoreId, now};
 use crate::diagnostics::counters::{Throttle, quantiles};
+use crate::error::FatalError;
+use crate::protocol_events::ProtocolEvent;
 
 pub(crate) use self::key_spill::{Hold, KeySpill, RETRY_COUNT_MAX, RETRY_PAUSE};
 pub(crate) use self::loading::Loading;
@@ -130,6 +131,10 @@ impl Storage {
         match self.engine_mut().append(record) {
             Ok((sequence, location)) => {
                 self.uncommitted.borrow_mut().note(record, location.size);
+                if record.kind == RecordKind::Entry {
+                    let Record { stream: group, position: index, commit, .. } = *record;
+                    ProtocolEvent::EntryAppended { group, index, commit }.emit();
+                }
                 (sequence, location)
             }
             Err(error) => runtime::process::fail_with(FatalError::Append(error)),

@@ -10,7 +10,7 @@ use evenkeel_core::placement::catalog::{KeyspaceId, ShardId};
 use evenkeel_runtime::simulated;
 
 use self::Allowance::{
-    Fixed, PerKeyspace, PerMember, PerMemberAndShard, PerRecord, PerSegment, PerShard,
+    Fixed, LastBatches, PerKeyspace, PerMember, PerMemberAndShard, PerRecord, PerSegment, PerShard,
 };
 use crate::environment::fault::NodeIndex;
 use crate::reports::text::word;
@@ -38,6 +38,8 @@ enum Allowance {
     PerSegment(usize),
     /// By one element for each record that the log's segments can hold.
     PerRecord,
+    /// By one element for each shard, and one for each entry of its last batch, whose commit no record shows.
+    LastBatches,
     /// By this many elements, which is usually a constant of the product.
     Fixed(usize),
 }
@@ -93,7 +95,8 @@ const ALLOWANCES: &[(Allowance, &str)] = &[
     // Half-open connections stay, because the simulated network has no TCP keepalive.
     (PerMember(16), "transport/listener.rs"),
     // The retained log, and the tasks that serve deadlines.
-    (PerRecord, "EntryLocations.locations Uncommitted.groups"),
+    (PerRecord, "EntryLocations.locations"),
+    (LastBatches, "Uncommitted.groups"),
     (PerShard(64), "EntryLocations.terms"),
     (Fixed(8), "src/deadlines.rs"),
 ];
@@ -119,7 +122,7 @@ pub(super) async fn check(world: &World) {
     while let Some(node) = left.iter().position(|tables| !tables.is_empty()) {
         if deadline_ns < simulated::now_ns() {
             let list = Vec::from_iter(left[node].values().map(String::as_str)).join("; ");
-            let keys = cached_keys(world, node).join(" ");
+            let keys = [stored_keys(world, node), cached_keys(world, node)].concat().join(" ");
             let claim = format!(
                 "{} still has, {RELEASE_TIMEOUT:?} after its last key and client: {list} {keys}",
                 host_name(node)
@@ -133,6 +136,19 @@ pub(super) async fn check(world: &World) {
             *tables = now;
         }
     }
+}
+
+/// Describes the first keys that a node has in each shard with a log.
+fn stored_keys(world: &World, node: NodeIndex) -> Vec<String> {
+    let Some(running) = world.hosts[node].node.borrow().upgrade() else { return Vec::new() };
+    let mut lines = Vec::new();
+    for (group, state) in running.durable_state() {
+        let keys = state.keys.values().flat_map(|at_rank| &at_rank.named).take(3);
+        lines.extend(
+            keys.map(|(key, state)| format!("({} in group {group}, {state:?})", word(key))),
+        );
+    }
+    lines
 }
 
 /// Describes the first keys that a node has in each shard of a primary-replica keyspace.
@@ -180,6 +196,7 @@ fn excess(world: &World, node: NodeIndex) -> BTreeMap<&'static str, String> {
             Some(PerKeyspace(count)) => count * keyspace_count,
             Some(PerSegment(count)) => count * segment_count,
             Some(PerRecord) => segment_count * segment_size / ENTRY_SIZE_MIN,
+            Some(LastBatches) => shard_count + world.rules.borrow().last_batches_len(node),
             Some(Fixed(count)) => count,
             // Each replica of a cached key lets it expire by its own clock.
             None if name.ends_with("LocalCache.store") && has_far_clock => return None,
