@@ -117,6 +117,12 @@ impl MultiMaster {
             stall_at(Probe::KeysExchanged).await;
             // Each response also shows that its sender has lost no data since the start.
             exchange.ask_both(hashes(&layout.slots, u16::MAX)).await?;
+            assert!(exchange.merges.available_permits() == WINDOW, "all merges have ended");
+            assert!(
+                exchange.actors.each_ref().map(Cell::get) == [Some(own.actor), Some(theirs.actor)],
+                "a floor is adopted only if neither replica has lost data"
+            );
+
             let advance = |to: &Response, from: &Response| {
                 Operation::Advance(Advance { floor: from.versions.clone(), actor: to.actor })
             };

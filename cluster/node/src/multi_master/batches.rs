@@ -145,6 +145,11 @@ impl MultiMaster {
             members.iter().all(|member| member.layout.shard.keyspace == layout.shard.keyspace),
             "a batch is for one keyspace"
         );
+        assert!(
+            members.iter().all(|it| !it.layout.is_moving && it.layout.replicas == layout.replicas),
+            "the same replicas meet the level for each write of a batch"
+        );
+
         members.retain(|member| !member.sender.is_closed());
         let members =
             self.read_batch(Call { deadline: self.deadline(), ..call }, &layout, members).await;

@@ -99,6 +99,10 @@ impl Pages {
 
         let mut last = entries.pop().expect("the root has an entry");
         last.extend(deletes(slot, unused));
+        assert!(
+            entries.iter().flatten().all(|change| change.value.is_some()),
+            "nothing is deleted before the entry that replaces the root"
+        );
 
         let earlier = entries.iter().map(|entry| store.change(entry, class));
         let earlier = futures_util::future::join_all(earlier).await;

@@ -381,6 +381,13 @@ impl Round {
         if !self.node.is_current(&self.layout) {
             return Ok(());
         }
+        assert!(self.stable.covers(&context), "the floors contain the context of a purged key");
+        assert!(*dead_from_ms <= self.due_ms, "no renewal of a purged key is on its way");
+        assert!(
+            locked.versions.siblings().iter().all(|sibling| context.contains(sibling.dot)),
+            "the context of a listed key, or else of its hash slot, contains its versions"
+        );
+
         self.replica.emit(key, VersionEvent::Purged(&locked.versions));
         locked.remove().await?;
         drop(locked);

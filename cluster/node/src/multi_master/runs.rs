@@ -117,6 +117,7 @@ impl MultiMaster {
         let is_needed = |written: &Written| written.value.is_some() || !is_deleted(&versions);
         if let Some(Written { value, expires_at_ms }) = progress.written.filter(is_needed) {
             let write = Replacement::of(key.clone(), &versions, value, expires_at_ms);
+            assert!(write.write.replaces_all, "the write of a run replaces all versions");
             Rc::clone(self).write_version(call, write).await?;
         }
 

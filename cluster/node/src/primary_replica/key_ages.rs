@@ -31,6 +31,7 @@ impl KeyAges {
     }
 
     pub(super) fn record_promotion(&mut self, now_us: u64) {
+        assert!(self.promoted_us <= now_us, "a promotion raises no age");
         self.promoted_us = now_us;
     }
 

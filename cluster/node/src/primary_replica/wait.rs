@@ -40,6 +40,13 @@ impl Dispatcher {
             |shard| written.is_empty() || written.iter().any(|(it, _)| it.shard == shard);
         let count =
             if is_committed { self.replicas_with_committed_writes(id, is_counted) } else { 0 };
+        assert!(
+            written.iter().all(|(it, map_epoch)| {
+                keyspace.epoch_of(it.shard) <= *map_epoch || !keyspace.may_be_async_at(*map_epoch)
+            }),
+            "an asynchronous write is counted only under the primary that took it"
+        );
+
         if wanted.max(1) <= count {
             order.written_shards().clear(id);
         }

@@ -25,7 +25,7 @@ use crate::context::TtlSettings;
 use crate::evaluation::{Chunking, Done, Seen, View};
 use crate::multi_master::commands::check;
 use crate::multi_master::replica::Locked;
-use crate::multi_master::{Result, is_deleted};
+use crate::multi_master::{Result, digest, is_deleted};
 use crate::types::collection;
 use crate::types::detached::{DetachedEntry, DetachedValue};
 
@@ -63,6 +63,10 @@ struct KeyView<'a> {
 }
 
 impl Evaluator<'_> {
+    pub(super) fn digest(&self) -> u64 {
+        digest(self.key, &self.versions)
+    }
+
     /// Like `evaluate`, but reads the pages that it and `apply` need. They also go into `earlier`, the state from which
     /// the delta is computed. The inner error is that of the command.
     pub(super) async fn evaluate_stored(

@@ -24,7 +24,7 @@ use crate::multi_master::layout::Layout;
 use crate::multi_master::replica::{Locked, Replica, yield_at};
 use crate::multi_master::shard::{Shard, Ticket};
 use crate::multi_master::{MultiMaster, Result, decode_set, digest, encode_set, malformed};
-use crate::protocol_events::VersionEvent;
+use crate::protocol_events::{VersionEvent, has_listener};
 use crate::task::WriteClass;
 
 /// A key with at most this many bytes of elements is sent whole, which needs no order and can be a hint.
@@ -155,10 +155,9 @@ impl MultiMaster {
                 projected_count += evaluator.versions.element_count();
             }
 
-            let reply = match evaluator
-                .evaluate_stored(&locked, &mut merged, &command, plan)
-                .await?
-            {
+            let before = has_listener().then(|| evaluator.digest());
+            let evaluated = evaluator.evaluate_stored(&locked, &mut merged, &command, plan).await?;
+            let reply = match evaluated {
                 Ok((reply, Some(mutation))) => {
                     self.apply_command(replica, &ticket, &mut evaluator, (reply, mutation), plan)
                         .await?
@@ -166,6 +165,10 @@ impl MultiMaster {
                 Ok((reply, None)) => reply,
                 Err(error) => error.into(),
             };
+            assert!(
+                before.is_none_or(|it| !reply.is_error() || it == evaluator.digest()),
+                "a command that fails leaves the versions as they were"
+            );
 
             let reply = encoding::reply::encode_shared(&reply);
             replies_size += reply.len();
@@ -177,8 +180,8 @@ impl MultiMaster {
             yield_at(index + 1).await;
         }
 
+        result.digest = evaluator.digest();
         let versions = evaluator.versions;
-        result.digest = digest(&key, &versions);
         result.is_changed = result.digest != digest(&key, &merged);
         if result.is_changed || !seen.is_empty() {
             result.is_delta = !is_sent_whole(&versions);

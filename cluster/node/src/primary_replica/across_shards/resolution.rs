@@ -97,6 +97,11 @@ impl CacheCoordinator {
         written: &Written,
         order: Option<&PipelineOrder>,
     ) {
+        assert!(
+            !written.others.contains(&written.decider.shard),
+            "a decision waits for the other shards, and the decider has no intent"
+        );
+
         let calls = written.others.iter().map(|&shard| {
             self.call(ShardId { shard, ..written.decider }, id, ShardAction::Apply(()), order)
         });

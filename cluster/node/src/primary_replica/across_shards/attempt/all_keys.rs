@@ -44,6 +44,11 @@ impl LockingAttempt<'_, '_> {
             }
         }
 
+        assert!(
+            all.iter().map(|(_, epochs)| epochs.len()).sum::<usize>()
+                == self.keyspace.shards().count(),
+            "the primary of each shard holds the lock"
+        );
         let reply = work.await.into_result()?;
 
         // Long work has the time that each of its own requests has.
