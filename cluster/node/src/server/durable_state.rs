@@ -42,11 +42,13 @@ impl Node {
         let is_whole = |number: &u32| self.groups.get(*number).is_whole();
         let state = |number: u32| {
             let (applied, keys) = self.keys_of(number);
-            let replicated = StateMachine {
-                discarded_upto: LogIndex(0),
-                ..self.groups.get(number).machine().clone()
-            };
-            (number, GroupState { applied, keys, machine: format!("{replicated:?}") })
+            let group = self.groups.get(number);
+            let replicated =
+                StateMachine { discarded_upto: LogIndex(0), ..group.machine().clone() };
+
+            // An empty replica has only a guess from the placement map.
+            let voters = group.core().configuration_at(applied).filter(|_| applied != LogIndex(0));
+            (number, GroupState { applied, keys, machine: format!("{replicated:?} {voters:?}") })
         };
         let shards = self.context.groups().filter(|number| *number != PLACEMENT_GROUP);
         shards.filter(is_whole).map(state).collect()
