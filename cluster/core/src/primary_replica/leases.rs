@@ -461,6 +461,8 @@ impl Leases {
     }
 
     fn send(&self, to: ReplicaId, now: Micros, effects: &mut Vec<Effect>) {
+        assert!(self.is_started, "a node sends no heartbeat until its map is confirmed");
+
         let grant = self.peers.get(&to).and_then(|peer| peer.grant);
         let mut heartbeat = Heartbeat { sent_at: now, grant, ..self.own.clone() };
         if self.contacts.is_hub(self.me.node) && !self.contacts.is_hub(to) {

@@ -284,6 +284,7 @@ impl Log {
         if self.configurations_up_to(index) != 0 {
             self.base.configuration = self.configurations.remove(0).1;
         }
+        assert!(self.configurations_up_to(index) == 0, "the base has the voters at its index");
     }
 }
 

@@ -108,19 +108,8 @@ impl Requests {
         let times_ms = keys.iter().filter_map(|candidate| candidate.written_at_ms);
         let ages_ms = Vec::from_iter(times_ms.map(|at_ms| now_ms.saturating_sub(at_ms)));
         let age_ms = ages_ms.iter().sum::<u64>().checked_div(ages_ms.len() as u64);
-        let empty = EvictionRequest { age_ms, ..request.clone() };
-        let mut parts = Vec::new();
-        let mut last = empty.clone();
-        let mut last_bytes = 0;
-        for Candidate { key, version, .. } in keys {
-            if REQUEST_BYTES_MAX < last_bytes + key.len() + KEY_OVERHEAD {
-                parts.push(std::mem::replace(&mut last, empty.clone()));
-                last_bytes = 0;
-            }
-            last.victims.push(Victim { key: key.clone(), version: *version });
-            last_bytes += key.len() + KEY_OVERHEAD;
-        }
-        parts.push(last);
+        let victims = keys.iter().map(|it| Victim { key: it.key.clone(), version: it.version });
+        let parts = into_parts(&EvictionRequest { age_ms, ..request.clone() }, victims);
 
         let this = Rc::clone(self);
         drop(runtime::spawn(async move {
@@ -229,5 +218,45 @@ impl Freed {
     fn add(&mut self, other: Freed) {
         self.bytes += other.bytes;
         self.key_count += other.key_count;
+    }
+}
+
+/// Adds the victims to as many copies of a request as their size needs.
+fn into_parts(
+    empty: &EvictionRequest,
+    victims: impl Iterator<Item = Victim>,
+) -> Vec<EvictionRequest> {
+    let mut parts = Vec::new();
+    let mut last = empty.clone();
+    let mut last_bytes = 0;
+    for victim in victims {
+        if REQUEST_BYTES_MAX < last_bytes + victim.key.len() + KEY_OVERHEAD {
+            parts.push(std::mem::replace(&mut last, empty.clone()));
+            last_bytes = 0;
+        }
+        last_bytes += victim.key.len() + KEY_OVERHEAD;
+        last.victims.push(victim);
+    }
+
+    parts.push(last);
+    parts
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn long_keys_are_sent_in_parts_within_the_limit() {
+        let key = bytes::Bytes::from(vec![b'k'; REQUEST_BYTES_MAX / 4]);
+        let victims = (0..8).map(|version| Victim { key: key.clone(), version });
+        let parts = into_parts(&EvictionRequest::default(), victims);
+
+        let versions =
+            |part: &EvictionRequest| Vec::from_iter(part.victims.iter().map(|it| it.version));
+        assert_eq!(
+            Vec::from_iter(parts.iter().map(versions)),
+            [&[0, 1, 2][..], &[3, 4, 5], &[6, 7]]
+        );
     }
 }

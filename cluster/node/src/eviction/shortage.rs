@@ -259,11 +259,14 @@ impl<'a> Gauge<'a> {
 impl Persistence {
     /// Returns `true` once for each `PATIENCE_US` through which the condition has held.
     fn has_lasted(&mut self, holds: bool) -> bool {
+        self.has_lasted_at(monotonic_us(), holds)
+    }
+
+    fn has_lasted_at(&mut self, now_us: u64, holds: bool) -> bool {
         if !holds {
             self.since_us = None;
             return false;
         }
-        let now_us = monotonic_us();
         let has_lasted = *self.since_us.get_or_insert(now_us) + PATIENCE_US <= now_us;
         if has_lasted {
             self.since_us = Some(now_us);
@@ -292,5 +295,20 @@ impl Fill {
         } else {
             Level::Usual
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_condition_counts_only_while_it_holds_without_a_break() {
+        let mut persistence = Persistence::default();
+        let holds = [true, true, false, true, true, true, true, true];
+        let lasted = (0..)
+            .zip(holds)
+            .filter(|(step, holds)| persistence.has_lasted_at(step * PATIENCE_US / 2, *holds));
+        assert_eq!(Vec::from_iter(lasted.map(|(step, _)| step)), [5, 7]);
     }
 }

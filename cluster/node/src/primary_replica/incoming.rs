@@ -121,3 +121,65 @@ impl Incoming {
         self.copies.extract_if(.., |_, of| *of == shard).for_each(|(id, _)| store.remove_table(id));
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use evenkeel_core::placement::slots;
+    use evenkeel_engine::store::{Eviction, StoreOptions, Tier};
+
+    use super::*;
+
+    const TABLE: u64 = 7;
+    const BUDGET: u64 = 1 << 20;
+
+    fn replica_after(changes: &[TableChange<'_>]) -> (Incoming, Store) {
+        let mut store = Store::new(StoreOptions {
+            tier: Tier::MemoryOnly,
+            memory_bytes_max: BUDGET,
+            eviction: Eviction::Lru,
+            slot_of: slots::slot,
+        });
+        for key in (0..800_u32).map(u32::to_le_bytes) {
+            store.put(slots::slot(&key), &key, &[0; 1_000], 1, 0, None);
+        }
+
+        let mut incoming = Incoming::default();
+        changes.iter().for_each(|change| incoming.change_table(&mut store, 0, TABLE, *change));
+        (incoming, store)
+    }
+
+    #[test]
+    fn a_replica_asks_for_a_table_that_it_cannot_bring_up_to_date() {
+        let create = TableChange::Open { version: 0 };
+        let put = TableChange::Put { number: 1, bytes: b"chunk" };
+        let delete_unknown = TableChange::Delete { number: 2 };
+        let cases = [
+            ([create, put], true),
+            ([create, delete_unknown], false),
+            ([TableChange::Open { version: 5 }, put], false),
+        ];
+
+        for (changes, is_equal) in cases {
+            let (mut incoming, mut store) = replica_after(&changes);
+            assert_eq!(incoming.accepts_root(&mut store, TABLE, 0), is_equal);
+            assert_eq!(incoming.end_batch(&mut store) == [TABLE], !is_equal);
+        }
+    }
+
+    #[test]
+    fn a_copy_survives_edits_of_chunks_that_it_lacks_and_stays_within_the_budget() {
+        let chunk = vec![0; 100_000];
+        let mut changes = vec![TableChange::BeginCopy { version: 5 }];
+        changes.push(TableChange::Delete { number: 9 });
+        changes.extend((0..5).map(|number| TableChange::Put { number, bytes: &chunk }));
+        let (mut incoming, mut store) = replica_after(&changes);
+
+        assert!(!incoming.accepts_root(&mut store, TABLE, 0));
+        assert!(incoming.end_batch(&mut store).is_empty());
+        assert!(store.bytes_used() <= BUDGET);
+
+        incoming.change_table(&mut store, 0, TABLE, TableChange::EndCopy { version: 6 });
+        assert!(incoming.accepts_root(&mut store, TABLE, 0));
+        assert_eq!(store.table(TABLE).unwrap().range(0..9).count(), 5);
+    }
+}

@@ -16,7 +16,7 @@ use crate::scrub::{corrupt_blocks, scrub};
 
 const KEY_COUNT: usize = 100;
 
-async fn start_all(cluster: &ClusterConfig, disks: &[MemoryDisk]) -> Vec<Rc<Node>> {
+pub(crate) async fn start_all(cluster: &ClusterConfig, disks: &[MemoryDisk]) -> Vec<Rc<Node>> {
     let start = |(index, disk): (usize, &MemoryDisk)| {
         let mut config: NodeConfig = config(cluster, index);
         config.engine.log_size_max = 16 << 20;
@@ -79,7 +79,7 @@ async fn cycle_the_log(node: &Rc<Node>) {
     assert!(0 < node.status().checkpoints);
 }
 
-async fn wait_until(what: &str, condition: impl Fn() -> bool) {
+pub(crate) async fn wait_until(what: &str, condition: impl Fn() -> bool) {
     let waiting = async {
         while !condition() {
             runtime::sleep(Duration::from_millis(5)).await;

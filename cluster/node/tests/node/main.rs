@@ -14,6 +14,7 @@ mod cluster;
 mod common;
 mod conditions;
 mod disk_tier;
+mod eviction;
 mod expiry;
 mod follower_reads;
 mod key_range;

@@ -4,7 +4,8 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use super::*;
-use crate::consensus::{Ballot, HardState, ReplicaId};
+use crate::consensus::{Ballot, HardState, Micros, ReplicaId};
+use crate::replica::Replica;
 
 fn voters(ids: &[u64]) -> Configuration {
     Configuration::new(ids.iter().copied().map(ReplicaId).collect())
@@ -43,6 +44,20 @@ fn recovered_commit_index_stops_at_first_gap() {
     assert_eq!(indexes, [3, 5]);
     let known = [2, 3, 4, 5].map(|index| log.entry(LogIndex(index)).is_some());
     assert_eq!(known, [false, true, false, true]);
+}
+
+#[test]
+fn a_raft_log_ends_at_its_first_gap_after_a_restart() {
+    let snapshot = SnapshotMark { slot: LogIndex(0), configuration: voters(&[1, 2, 3]) };
+    let entries = [1, 2, 4].map(|index| entry(index, 1, 0)).to_vec();
+    let hard_state = HardState::default();
+    let recovered = Recovered { hard_state, snapshot, entries, commit: LogIndex(1) };
+
+    let timing = Default::default();
+    let paxos =
+        Replica::new(ReplicaId(1), voters(&[1, 2, 3]), timing, 0, Some(recovered), Micros(0));
+    assert_eq!(paxos.last(), LogIndex(4));
+    assert_eq!(paxos.into_raft(0).last(), LogIndex(2));
 }
 
 /// Checks the uncommitted and retained byte counts while entries are added, replaced, committed and

@@ -2,9 +2,10 @@ use evenkeel_core::consensus::{Configuration, Consensus, Effect, Input, Message,
 use evenkeel_core::paxos::Paxos;
 use evenkeel_core::paxos::timing::Timing;
 use evenkeel_core::placement::catalog::{
-    CatalogCommand, Change, KeyspaceOptions, Mode, VERSION_SUPPORTED, plan,
+    CatalogCommand, Change, KeyspaceOptions, Mode, Partitioner, VERSION_SUPPORTED, plan,
 };
 use evenkeel_core::placement::slots;
+use evenkeel_engine::Sequence;
 use evenkeel_engine::batch::BatchBuilder;
 use evenkeel_engine::limits::RECORD_PAYLOAD_SIZE_MAX;
 use evenkeel_engine::store::{Eviction, StoreOptions, Tier};
@@ -203,6 +204,63 @@ fn entries_over_the_memory_limit_are_applied_immediately() {
         assert_eq!(applied, LogIndex(if index <= count_max { 0 } else { count_max }));
     }
     assert_eq!(recovery.unreadable_record, None);
+}
+
+#[test]
+fn pages_over_the_memory_limit_are_read_again_before_entries_are_applied() {
+    let mut store = store();
+    let mut recovery = Recovery::new(&mut store, SHARD_COUNT, 0);
+    (recovery.page_budget, recovery.waiting_bytes_max) = (0, 0);
+    let page = StoredPayload::from(Bytes::from("not kept"));
+    recovery.fetched(RecordKind::Page, GROUP, page, PAGE);
+
+    let payload = entry::open_session(1, 2, None);
+    let kind = RecordKind::Entry;
+    recovery.record(&Record { kind, position: 1, commit: 1, ..state(&payload) }, LOG);
+
+    assert_eq!(recovery.unreadable_record, None);
+    assert_eq!(recovery.groups[&GROUP].machine.applied, LogIndex(0));
+    assert_eq!(recovery.wanted(false), [PAGE]);
+}
+
+/// A later start may be able to read the page, and then needs the segments of its keys.
+#[test]
+fn only_a_corrupt_page_leaves_the_index_incomplete() {
+    for (location, is_page) in [(PAGE, true), (LOG, false)] {
+        let mut store = store();
+        let mut recovery = Recovery::new(&mut store, SHARD_COUNT, 0);
+        recovery.checkpoint();
+        recovery.record(&state(&checkpoint(&Configuration::new(vec![ReplicaId(1)]))), LOG);
+        recovery.groups.get_mut(&PLACEMENT_GROUP).unwrap().has_checkpoint = true;
+
+        recovery.mark_unknown_loss(&[DamagedRange {
+            segment: location.segment,
+            offset: location.offset.into(),
+            size: location.size.into(),
+            first: Sequence(1),
+            last: Sequence(1),
+            acknowledged: true,
+        }]);
+        assert_eq!(recovery.has_incomplete_index, is_page);
+    }
+}
+
+#[test]
+fn a_range_opens_the_earlier_ones_whose_records_are_lost() {
+    let map = placement::initial_map(&crate::common::cluster(1, SHARD_COUNT)).unwrap();
+    let options = KeyspaceOptions {
+        partitioner: Some(Partitioner::Range),
+        split_at: vec!["g".into(), "n".into()],
+        ..KeyspaceOptions::default()
+    };
+    let entry = plan::create(&map, "a", Mode::Raft, &options).unwrap();
+    let ranges = Vec::from_iter(OpenedKeyspace::of(&entry, Start::Checkpoint));
+    assert_eq!(ranges.len(), 3);
+
+    let mut store = store();
+    let mut recovery = Recovery::new(&mut store, SHARD_COUNT, 0);
+    recovery.open_keyspace(&ranges[2]);
+    assert!(Shards::of(&entry).groups().all(|group| recovery.groups.contains_key(&group)));
 }
 
 /// A restarted replica must wait out any lease that it may have granted. That includes groups
