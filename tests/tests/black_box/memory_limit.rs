@@ -14,7 +14,8 @@ use evenkeel_model::Random;
 use self::container::Container;
 use self::load::{Client, Failure, LARGE_VALUES, LARGE_WORK, ORDINARY, Round, STALLS};
 use crate::binary::{TempDir, run};
-use crate::cluster::{Cluster, wait_until};
+use crate::cluster::{Cluster, free_ports, wait_until};
+use crate::members::wait_for_members;
 use crate::node_budget;
 use crate::resp::{Reply, Resp, words};
 
@@ -23,7 +24,8 @@ mod load;
 mod replacement;
 
 const NODE_COUNT: u16 = 3;
-const OVERTIME: Duration = Duration::from_secs(60);
+const OVERTIME: Duration = Duration::from_secs(180);
+const BACKUP: &str = "backup";
 const PHASE_TIME: Duration = Duration::from_secs(4);
 /// Each client picks its rounds from one of these lists. The last one makes backups.
 const CLIENTS: [&[(&str, Round)]; 10] = [
@@ -43,7 +45,11 @@ const CLIENTS: [&[(&str, Round)]; 10] = [
 enum Purpose {
     Store,
     MemoryCache,
-    DiskCache { disk_mib: u64 },
+    /// A cache in memory on servers with two members, which share the limit.
+    Members,
+    DiskCache {
+        disk_mib: u64,
+    },
 }
 
 struct Trial {
@@ -54,12 +60,14 @@ struct Trial {
     start: Instant,
     duration: Duration,
     is_over: AtomicBool,
+    /// Some kind had not succeeded within `duration`.
+    has_overtime: AtomicBool,
     /// The number of rounds by their kind and their outcome.
     outcomes: Mutex<BTreeMap<(&'static str, String), u64>>,
 }
 
 impl Trial {
-    /// Creates a cluster, and starts each of its nodes in a container.
+    /// Creates a cluster, and starts each of its servers in a container.
     fn start(purpose: Purpose, limit_mib: u64, duration: Duration) -> (Trial, Vec<Container>) {
         // The load would make other tests time out.
         node_budget::reserve(u16::MAX);
@@ -69,9 +77,14 @@ impl Trial {
         let arguments: &[&str] = match purpose {
             Purpose::Store => &[&limit],
             Purpose::MemoryCache => &[&limit, "--keyspace=shared"],
+            Purpose::Members => &[&limit, "--keyspace=shared", "--members=2"],
             Purpose::DiskCache { disk_mib } => &[&limit, &format!("--disk-cache={disk_mib}MiB")],
         };
-        let cluster = Cluster::start_with(&temp.path.join("data"), NODE_COUNT, arguments);
+        let first_port = free_ports(2 * NODE_COUNT);
+        let cluster = Cluster::start_on(first_port, &temp.path.join("data"), NODE_COUNT, arguments);
+        if purpose == Purpose::Members {
+            wait_for_members(first_port, 2 * usize::from(NODE_COUNT));
+        }
         let configs = Vec::from_iter((1..=NODE_COUNT).map(|node| cluster.config_of(node)));
         let ports = Vec::from_iter((1..=NODE_COUNT).map(|node| cluster.port_of(node)));
         assert!(cluster.stop().success());
@@ -87,6 +100,7 @@ impl Trial {
             start: Instant::now(),
             duration,
             is_over: false.into(),
+            has_overtime: false.into(),
             outcomes: Mutex::default(),
         };
         (trial, nodes)
@@ -135,11 +149,19 @@ impl Trial {
         found.map(|(_, count)| count).sum()
     }
 
-    /// On a slow machine, a short trial goes on until it has had some ordinary rounds.
-    fn is_running(&self) -> bool {
+    /// Returns whether clients should start rounds of this kind. After the trial's time, only those go on that have
+    /// not succeeded yet, which leaves them the memory of the others.
+    fn wants(&self, kind: &str) -> bool {
         let elapsed = self.start.elapsed();
-        let is_short = || elapsed < self.duration + OVERTIME && self.count("values", "OK") < 3;
-        (elapsed < self.duration || is_short()) && !self.is_over.load(Ordering::Relaxed)
+        let is_missing = self.duration <= elapsed && self.count(kind, "OK") == 0;
+        self.has_overtime.fetch_or(is_missing, Ordering::Relaxed);
+
+        let has_time = elapsed < self.duration || is_missing && elapsed < self.duration + OVERTIME;
+        has_time && !self.is_over.load(Ordering::Relaxed)
+    }
+
+    fn is_running(&self) -> bool {
+        kinds().any(|kind| self.wants(kind))
     }
 
     fn record(&self, kind: &'static str, outcome: &str) {
@@ -149,15 +171,19 @@ impl Trial {
 
     fn run_client(&self, number: u64, rounds: &[(&'static str, Round)]) {
         let mut random = Random(number);
-        while self.is_running() {
+        loop {
             let port = self.ports[random.below(NODE_COUNT.into()) as usize];
-            if rounds.is_empty() {
+            if rounds.is_empty() && self.wants(BACKUP) {
                 self.back_up(port);
                 continue;
             }
 
+            let wanted = Vec::from_iter(rounds.iter().filter(|(kind, _)| self.wants(kind)));
+            if wanted.is_empty() {
+                return;
+            }
             let Ok(resp) = Resp::connect(port) else { continue };
-            let (kind, round) = rounds[random.below(rounds.len() as u64) as usize];
+            let &(kind, round) = wanted[random.below(wanted.len() as u64) as usize];
             let mut client = Client {
                 number,
                 port,
@@ -185,7 +211,7 @@ impl Trial {
         let result =
             run(&["snapshot", "create", "--address", &address, "--to", file.to_str().unwrap()]);
         self.record(
-            "backup",
+            BACKUP,
             if result.code == Some(0) { "OK" } else { result.err.lines().last().unwrap_or("") },
         );
         fs::remove_file(file).ok();
@@ -198,6 +224,11 @@ impl Trial {
             thread::sleep(Duration::from_millis(50));
         }
     }
+}
+
+fn kinds() -> impl Iterator<Item = &'static str> {
+    let rounds = [ORDINARY, LARGE_VALUES, LARGE_WORK, STALLS].into_iter().flatten();
+    rounds.map(|(kind, _)| *kind).chain([BACKUP])
 }
 
 /// Returns the memory of the keyspace `shared` on a node, in MiB.
@@ -237,7 +268,9 @@ fn run_trial(trial: &Trial, nodes: &mut Vec<Container>) -> u64 {
         assert_eq!(log.lines().find(|line| line.contains("panicked")), None);
     }
     assert!(peaks_mib.unwrap().iter().all(|mib| *mib <= trial.limit_mib));
-    assert!(0 < trial.count("values", "OK"));
+    for kind in kinds() {
+        assert!(0 < trial.count(kind, "OK"), "no round of `{kind}` has succeeded");
+    }
     cache_mib
 }
 
@@ -249,10 +282,7 @@ fn run_for_five_minutes(purpose: Purpose, limit_mib: u64) -> u64 {
     for (kind, _) in [ORDINARY, LARGE_VALUES].concat() {
         assert_eq!(trial.count(kind, "OOM"), 0, "{kind}");
     }
-    for (kind, _) in [LARGE_VALUES, LARGE_WORK, STALLS].concat() {
-        assert!(0 < trial.count(kind, "OK"), "{kind}");
-    }
-    assert!(0 < trial.count("backup", "OK"));
+    assert!(!trial.has_overtime.load(Ordering::Relaxed), "each kind succeeds beside the others");
 
     let address = format!("--address=127.0.0.1:{}", trial.ports[0]);
     wait_until("the new node has its data", || {
@@ -266,6 +296,13 @@ fn run_for_five_minutes(purpose: Purpose, limit_mib: u64) -> u64 {
 fn no_node_exceeds_its_limit() {
     let (trial, mut nodes) =
         Trial::start(Purpose::DiskCache { disk_mib: 512 }, 256, Duration::from_secs(12));
+    run_trial(&trial, &mut nodes);
+}
+
+#[test]
+#[ignore = "ci"]
+fn the_members_of_a_server_stay_within_its_limit() {
+    let (trial, mut nodes) = Trial::start(Purpose::Members, 256, Duration::from_secs(12));
     run_trial(&trial, &mut nodes);
 }
 
