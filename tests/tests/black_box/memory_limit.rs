@@ -302,7 +302,7 @@ fn no_node_exceeds_its_limit() {
 #[test]
 #[ignore = "ci"]
 fn the_members_of_a_server_stay_within_its_limit() {
-    let (trial, mut nodes) = Trial::start(Purpose::Members, 256, Duration::from_secs(12));
+    let (trial, mut nodes) = Trial::start(Purpose::Members, 320, Duration::from_secs(12));
     run_trial(&trial, &mut nodes);
 }
 
