@@ -121,9 +121,10 @@ impl Expected {
     /// not allowed, and what is expected and returned there.
     pub(crate) fn first_difference<'a>(
         &'a self,
-        reply: &'a Reply,
+        mut reply: &'a Reply,
     ) -> (Vec<usize>, &'a Expected, &'a Reply) {
-        let (mut path, mut expected, mut reply) = (Vec::new(), self, reply);
+        let mut path = Vec::new();
+        let mut expected = self;
         while let (Expected::Array(all), Reply::Array(replies)) = (expected, reply)
             && all.len() == replies.len()
             && let Some(index) = all.iter().zip(replies).position(|(one, reply)| !one.allows(reply))
