@@ -207,9 +207,9 @@ impl Trial {
 
     fn back_up(&self, port: u16) {
         let file = self.temp.path.join("backup");
-        let address = format!("127.0.0.1:{port}");
+        let address = format!("--address=127.0.0.1:{port}");
         let result =
-            run(&["snapshot", "create", "--address", &address, "--to", file.to_str().unwrap()]);
+            run(&["snapshot", "create", &address, "--no-caches", "--to", file.to_str().unwrap()]);
         self.record(
             BACKUP,
             if result.code == Some(0) { "OK" } else { result.err.lines().last().unwrap_or("") },
