@@ -539,6 +539,8 @@ planted_bugs! {
     CacheTrustsOwnClock => "node/cache-trusts-own-clock",
     /// No third node relays a broken link.
     BrokenLinkNotRelayed => "node/broken-link-not-relayed",
+    /// A delayed `Hello` is reported as a rollback of its sender's log.
+    DelayedHelloIsRollback => "node/delayed-hello-is-rollback",
     /// A node without a replica of a shard waits two reply timeouts for a leader that has failed.
     SilentLeaderAwaited => "node/silent-leader-awaited",
     /// A session keeps the long reply to a write only if that is a pop.

@@ -25,6 +25,7 @@ use crate::config::NODE_COUNT_MAX;
 use crate::context::PLACEMENT_GROUP;
 use crate::diagnostics::observe::{Fact, observe};
 use crate::transport::link::{Connection, Link, NodeIdentity, Peers, encode};
+use crate::transport::rollback_guard::Verdict;
 use crate::transport::security::{Origin, Security};
 
 pub(crate) use self::callers::Callers;
@@ -307,8 +308,13 @@ impl<H: PeerHandler> ListenerState<H> {
             return Err(self.refuse(hello, ANOTHER_BOOTSTRAP));
         }
         let rollback_guard = &handler.peers().rollback_guard;
-        if rollback_guard.has_shrunk(ReplicaId(hello.node), connection, hello.durable) {
+        let verdict = rollback_guard.check(ReplicaId(hello.node), connection, hello.durable);
+        if verdict != Verdict::Intact {
+            // This cannot wait for the next connection, because by then the log may have grown.
             handler.peers().fence_peer(hello);
+            if verdict == Verdict::Doubtful {
+                return Err("the Hello is outdated, or its sender's log has shrunk".to_owned());
+            }
             observe(handler.peers().replica(), PLACEMENT_GROUP, || {
                 Fact::Shunned(ReplicaId(hello.node))
             });
