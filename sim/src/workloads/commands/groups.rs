@@ -235,6 +235,10 @@ fn can_check(world: &World, client: &Client, command: &Command) -> bool {
         _ if knobs.redirect && evenkeel_model::covers_keyspace(command) => false,
         // They would delete the keys of the other clients.
         b"FLUSHDB" | b"FLUSHALL" => false,
+        // Writes wait for `KEYS`, and the swaps in `default` are timed. With these points, it takes a round trip for each key.
+        b"KEYS" if keyspace.number == 0 && knobs.has_workload(NamedWorkload::Swaps) => {
+            !knobs.has_point("node/key-by-key") && !knobs.has_point("node/shelve-all")
+        }
         b"KEYRANGE" => is_ordered(world, client),
         b"MULTI" | b"WATCH" => keyspace.mode != Replication::MultiMaster,
         _ => true,
