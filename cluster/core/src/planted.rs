@@ -455,6 +455,8 @@ planted_bugs! {
     DrainForgotten => "node/drain-forgotten",
     /// The delay does not begin anew when a member goes down, so a brief outage counts as a loss.
     DelayNotRestarted => "node/delay-not-restarted",
+    /// The home of a keyspace follows the requests of the last seconds alone.
+    HomeFollowsEachBurst => "core/home-follows-each-burst",
     /// A member that was declared dead keeps its identity, so it stays dead.
     GenerationNotRenewed => "node/generation-not-renewed",
     /// A member is declared dead without asking the others to probe it.

@@ -323,6 +323,10 @@ probes! {
     MovesProposed => "rebalancer/moves-proposed",
     /// Leaders or primaries are to move.
     LeadersSpread => "rebalancer/leaders-spread",
+    /// A leader or a primary is to move to the home of its keyspace.
+    LeaderSentHome => "rebalancer/leader-sent-home",
+    /// A copy of a cache is to move there.
+    CopySentHome => "rebalancer/copy-sent-home",
     /// A member has been impaired for the delay.
     MemberStalled => "rebalancer/member-stalled",
     /// A paused rebalancer has moves to make.

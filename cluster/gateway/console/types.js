@@ -119,6 +119,7 @@
  * @property {boolean} memory_auto
  * @property {"slots" | "ring" | "range" | null} [partitioner]
  * @property {number | null} [split_size_bytes]
+ * @property {"auto" | "home" | "spread" | null} [leaders]
  * @property {string | null} [acks]
  * @property {string | null} [conflicts]
  * @property {string | null} [consistency]

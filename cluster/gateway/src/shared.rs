@@ -5,6 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
 
 use bytes::Bytes;
+use evenkeel_node::api::ClientLoad;
 use evenkeel_node::api::{KeyspaceInfo, Topology};
 use evenkeel_runtime::clock;
 use evenkeel_runtime::io_threads::IoThreads;
@@ -263,7 +264,11 @@ impl<S: Service> Shared<S> {
         let now_us = clock::monotonic_us();
         self.metrics.sample(now_us);
         self.traffic.samples.tick(now_us);
-        self.requests.tick(now_us, |number| self.service.has_keyspace(number));
+        let rates = self.requests.tick(now_us, |number| self.service.has_keyspace(number));
+        if let Some((node, requests_per_s)) = self.service.node().zip(rates) {
+            let has_event_subscribers = self.has_event_subscriber();
+            node.set_client_load(ClientLoad { requests_per_s, has_event_subscribers });
+        }
         self.run.record_memory(self.service.memory_usage(), &self.metrics);
 
         let limits = self.limits();

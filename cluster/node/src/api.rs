@@ -16,7 +16,9 @@ pub use self::liveness::Liveness;
 pub use self::multi_master::{
     Conflicts, Consistency, MultiMasterStatus, RepairReport, VersionedCommand, VersionedExpiry,
 };
-pub use self::rebalancer::{RebalancerChange, RebalancerState, RebalancerStatus, Rebalancing};
+pub use self::rebalancer::{
+    ClientLoad, RebalancerChange, RebalancerState, RebalancerStatus, Rebalancing,
+};
 pub use self::transactions::TransactionStatus;
 pub use crate::diagnostics::conditions::{Condition, ConditionKind, ReportedCondition};
 pub use crate::diagnostics::counters::LeaseCounters;

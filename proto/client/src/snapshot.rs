@@ -408,7 +408,8 @@ fn parse_keyspace(reply: &Reply) -> Option<Keyspace> {
             number("ttl_jitter_percent").unwrap_or(0).try_into().ok()?,
             number("ordered") == Some(1),
         )
-        .with_eviction(text("when_full").is_some_and(|setting| setting == "evict"));
+        .with_eviction(text("when_full").is_some_and(|setting| setting == "evict"))
+        .with_leaders(&text("leaders").unwrap_or_default());
     (keyspace.replication.len().max(keyspace.eviction.len()) <= 255).then_some(keyspace)
 }
 

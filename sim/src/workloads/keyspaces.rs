@@ -28,6 +28,7 @@ pub(crate) mod capacity;
 mod client;
 pub(crate) mod eviction;
 pub(crate) mod failover;
+mod homes;
 pub(crate) mod instants;
 pub(crate) mod losses;
 pub(crate) mod merging_types;

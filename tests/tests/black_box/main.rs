@@ -37,6 +37,7 @@ mod export;
 mod field_ttls;
 mod grpc;
 mod health;
+mod homes;
 mod http;
 mod identity;
 mod import;

@@ -257,6 +257,7 @@ fn definition(entry: &KeyspaceEntry) -> Keyspace {
     .with_split_size(entry.ranges().next().map(|_| entry.split_size))
     .with_options(entry.ttl_jitter_percent, entry.is_ordered)
     .with_eviction(entry.when_full == WhenFull::Evict)
+    .with_leaders(entry.leaders.name())
 }
 
 fn format_text(report: &Report) -> String {

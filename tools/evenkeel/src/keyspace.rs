@@ -7,7 +7,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use evenkeel_client::Denial;
 use evenkeel_node::api::redis_port::database_number;
-use evenkeel_node::api::{Mode, check_name};
+use evenkeel_node::api::{Leaders, Mode, check_name};
 use evenkeel_runtime::block_on;
 use serde::Serialize;
 
@@ -158,7 +158,7 @@ async fn execute(command: &KeyspaceCommand) -> Result<(), Failure> {
             if *settings == Alterable::default() && !reset {
                 return Err(Failure::new(Exit::Usage, "no setting to change was given").hint(
                     "Use --replicas, --memory-max, --when-full, --eviction, --default-ttl, \
-                     --ttl-jitter-percent, --acks, --consistency or --split-size.",
+                     --ttl-jitter-percent, --acks, --consistency, --leaders or --split-size.",
                 ));
             }
             let (mut connection, keyspaces) = open(target).await?;
@@ -327,6 +327,11 @@ fn format_details(Details { keyspace, placement, ranges }: &Details<'_>) -> Stri
     }
     if keyspace.ttl_jitter_percent != 0 {
         text.push_str(&format!("TTLs are shortened by up to {}%\n", keyspace.ttl_jitter_percent));
+    }
+    match keyspace.leaders.as_ref().and_then(|name| name.parse().ok()) {
+        Some(Leaders::Home) => text.push_str("the leaders follow the clients\n"),
+        Some(Leaders::Spread) => text.push_str("the leaders are spread\n"),
+        Some(Leaders::Auto) | None => (),
     }
     if keyspace.ordered && keyspace.split_size_bytes.is_none() {
         text.push_str("keys have an ordered index\n");

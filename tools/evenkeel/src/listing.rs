@@ -43,6 +43,8 @@ pub(crate) struct Keyspace {
     pub conflicts: Option<String>,
     pub consistency: Option<String>,
     pub partitioner: Option<String>,
+    /// Set only in a Paxos, Raft or primary-replica keyspace.
+    pub leaders: Option<String>,
     /// Set only with the range partitioner.
     pub split_size_bytes: Option<u64>,
     pub ttl_jitter_percent: u8,
@@ -138,6 +140,7 @@ impl Keyspace {
                 eviction: Some(self.eviction.clone()),
                 ttl_jitter_percent: Some(self.ttl_jitter_percent),
                 when_full: self.when_full.as_ref().and_then(|name| name.parse().ok()),
+                leaders: self.leaders.as_ref().and_then(|name| name.parse().ok()),
                 acks: self.acks.as_ref().and_then(|acks| acks.parse().ok()),
                 consistency: self.consistency.as_ref().and_then(|name| name.parse().ok()),
             },
@@ -229,6 +232,7 @@ pub(crate) fn parse(reply: &Reply) -> Vec<Keyspace> {
         conflicts: optional(reply, "conflicts"),
         consistency: optional(reply, "consistency"),
         partitioner: optional(reply, "partitioner"),
+        leaders: optional(reply, "leaders"),
         split_size_bytes: optional_number(reply, "split_size"),
         ttl_jitter_percent: number(reply, "ttl_jitter_percent"),
         ordered: number::<u8>(reply, "ordered") == 1,

@@ -17,6 +17,7 @@ use core::ops::Range;
 use self::built_in::AlteredSettings;
 pub use self::command::{CatalogCommand, Change};
 pub use self::error::CatalogError;
+pub use self::leaders::Leaders;
 pub use self::mode::{Acks, Mode};
 pub use self::multi_master::{Conflicts, Consistency};
 pub use self::options::KeyspaceOptions;
@@ -37,6 +38,7 @@ pub mod built_in;
 mod codec;
 mod command;
 mod error;
+mod leaders;
 mod mode;
 mod multi_master;
 mod options;
@@ -79,6 +81,8 @@ pub const VERSION_SERVED_MIN: u32 = 6;
 pub const VERSION_PEER_LENGTHS: u32 = 7;
 /// The cluster version from which a flush is one log record, and a coordinator can lock all keys of a cache.
 pub const VERSION_WHOLE_KEYSPACE: u32 = 7;
+/// The cluster version from which a keyspace can have a home; see `Leaders`.
+pub(crate) const VERSION_HOMES: u32 = 7;
 /// The highest cluster version that this release supports.
 pub const VERSION_SUPPORTED: u32 = 7;
 
@@ -188,6 +192,8 @@ pub struct KeyspaceEntry {
     pub consistency: Consistency,
     /// How the shards are assigned to nodes.
     pub partitioner: Partitioner,
+    /// Where the leaders or the primaries are.
+    pub leaders: Leaders,
     /// The size in bytes above which a range splits, or 0 for none.
     pub split_size: u64,
     /// The shards, in hash slot order unless they are ranges. A local keyspace has none.
@@ -477,6 +483,7 @@ impl KeyspaceEntry {
         options::check_eviction(&self.eviction, map.catalog.version)?;
         self.when_full.check_policy(self.mode, &self.eviction)?;
         self.when_full.validate(self.mode, map.catalog.version)?;
+        self.leaders.validate(self.mode, map.catalog.version)?;
         if self.inherits_eviction && map.catalog.version < VERSION_INHERITED_EVICTION {
             return Err(CatalogError::VersionTooLow { needed: VERSION_INHERITED_EVICTION }.into());
         }

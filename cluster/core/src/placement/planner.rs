@@ -52,6 +52,8 @@ pub(super) struct Layout {
     share_per_weight: u64,
     /// The shards that balancing leaves alone.
     pinned: BTreeSet<u16>,
+    /// The replicas that are on the home of a cache, by shard. Evening out the shares leaves them there.
+    homes: BTreeMap<usize, ReplicaId>,
     ring: Option<Ring>,
 }
 
@@ -147,6 +149,24 @@ impl<'a> Planner<'a> {
         to.inspect(|to| self.transfer(layout, shard, from, *to)).is_some()
     }
 
+    /// Moves one of a shard's replicas to an eligible node, unless that would share more zones or hosts with the
+    /// others. It takes `kept` last.
+    pub(super) fn attract(&mut self, layout: &mut Layout, shard: usize, kept: Option<ReplicaId>) {
+        let replicas = &layout.shards[shard];
+        let moves = replicas.iter().filter_map(|&from| {
+            let to = self.best_node(layout, shard, Some(from))?;
+            let overlap = |node| self.domains.overlap(node, replicas, Some(from));
+            (overlap(to) <= overlap(from)).then_some((from, to))
+        });
+
+        let best = moves.max_by_key(|(from, _)| {
+            (Some(self.id(*from)) != kept, self.cost_of_last(layout, *from))
+        });
+        if let Some((from, to)) = best {
+            self.transfer(layout, shard, from, to);
+        }
+    }
+
     /// Moves replicas until no single move is an improvement. Returns whether any has moved.
     pub(super) fn balance(&mut self, layout: &mut Layout, shares: Shares) -> bool {
         let shares = if layout.ring.is_some() { Shares::Keyspace } else { shares };
@@ -207,6 +227,7 @@ impl<'a> Planner<'a> {
                     && self.domains.allows(to, replicas, Some(from))
                     && overlap(to) <= overlap(from)
                     && !layout.is_pinned(**shard)
+                    && layout.homes.get(*shard) != Some(&self.id(from))
             });
             if let Some(&shard) = found {
                 self.transfer(layout, shard, from, to);
@@ -328,14 +349,28 @@ impl Layout {
 
     pub(super) fn of_keyspace(map: &PlacementMap, keyspace: &KeyspaceEntry) -> Layout {
         let ring = (keyspace.partitioner == Partitioner::Ring).then(|| Ring::of(map, keyspace));
-        Layout { ring, ..Layout::of(map, keyspace.shards.iter().map(|shard| &shard.replicas)) }
+        let preferred = keyspace.shards.iter().map(|shard| shard.preferred_primary).enumerate();
+        let has_home = keyspace.has_home(map.catalog().version());
+        let homes = preferred.filter_map(|(shard, node)| Some((shard, node.filter(|_| has_home)?)));
+        Layout {
+            ring,
+            homes: homes.collect(),
+            ..Layout::of(map, keyspace.shards.iter().map(|shard| &shard.replicas))
+        }
     }
 
     fn of<'a>(map: &PlacementMap, shards: impl Iterator<Item = &'a Configuration>) -> Layout {
         let shards = Vec::from_iter(shards.map(|replicas| positions(map, replicas)));
         let mut counts = vec![0; map.nodes().len()];
         shards.iter().flatten().for_each(|node| counts[*node] += 1);
-        Layout { shards, counts, share_per_weight: 0, pinned: BTreeSet::new(), ring: None }
+        Layout {
+            shards,
+            counts,
+            share_per_weight: 0,
+            pinned: BTreeSet::new(),
+            homes: BTreeMap::new(),
+            ring: None,
+        }
     }
 
     fn is_pinned(&self, shard: usize) -> bool {

@@ -1,5 +1,6 @@
 //! The rebalancer's decisions, as a pure function of the map and of what the placement leader has
-//! observed. It restores lost replicas first, then evens out the replicas, and then the leaders.
+//! observed. It restores lost replicas first, then moves keyspaces to their homes, then evens out the replicas, and
+//! then the other leaders.
 //!
 //! **Invariant.** A shard's replicas change only while its data can be read. The map therefore keeps
 //! naming a node that has the last copy, which prevents that node's removal.
@@ -8,17 +9,20 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
 use self::goal::Goal;
-use self::view::{DEFAULT_ID, ShardView, View};
+pub use self::traffic::{Home, Load, Traffic};
+use self::view::{ShardView, View};
 use super::PlacementMap;
-use super::catalog::ShardId;
+use super::catalog::{KeyspaceId, ShardId};
 use super::plan::{ShardLeader, spread_leaders_by_weight};
 use super::planner::{Layout, Planner};
 use crate::consensus::{Configuration, ReplicaId};
 use crate::probes::Probe;
 
 mod goal;
+mod homes;
 #[cfg(test)]
 mod tests;
+mod traffic;
 mod view;
 
 /// The state of a member.
@@ -49,6 +53,10 @@ pub struct Observed {
     pub groups: BTreeMap<ShardId, (ReplicaId, Configuration)>,
     /// Whether no member has joined, failed or returned recently. Balancing waits for that.
     pub is_stable: bool,
+    /// The homes that `Traffic` has chosen.
+    pub homes: BTreeMap<KeyspaceId, Home>,
+    /// Whether a client of any member subscribes to keyspace notifications.
+    pub has_event_subscribers: bool,
 }
 
 /// The changes to make now, and the work that remains.
@@ -103,16 +111,34 @@ impl Scheduler {
             return step;
         }
         plan_repairs(&view, &mut step);
-        if step.pending != 0 || step.down.iter().any(|it| view.state(*it) == MemberState::Down) {
+        if step.pending != 0 {
             return step;
         }
-        self.plan_balance(&view, &mut step);
-        if step.pending == 0 && step.moving == 0 {
-            view.keyspaces().for_each(|shards| plan_leaders(&view, shards, &mut step));
+
+        // Clients leave a member that is down, so their leaders cannot wait for it. A balance must know the new
+        // primaries, because it leaves their copies in place.
+        homes::plan_leaders(&view, &mut step);
+        let awaits_member = step.down.iter().any(|it| view.state(*it) == MemberState::Down);
+        if !awaits_member && step.primaries.is_empty() {
+            self.plan_placement(&view, &mut step);
         }
+
         match observed.is_stable {
             true => step,
             false => Step { moves: Vec::new(), leaders: Vec::new(), primaries: Vec::new(), ..step },
+        }
+    }
+
+    fn plan_placement(&mut self, view: &View<'_>, step: &mut Step) {
+        let transfer_count = step.pending;
+        homes::plan_copies(view, step);
+        if step.pending == transfer_count {
+            self.plan_balance(view, step);
+        }
+
+        if step.pending == transfer_count && step.moving == 0 {
+            let spread = view.keyspaces().filter(|it| !view.map.has_home(it[0].id.keyspace));
+            spread.for_each(|shards| plan_leaders(view, shards, step));
         }
     }
 
@@ -183,12 +209,9 @@ fn plan_repairs(view: &View<'_>, step: &mut Step) {
 }
 
 fn plan_leaders(view: &View<'_>, shards: &[ShardView<'_>], step: &mut Step) {
-    let pinned = &view.map.catalog().rebalancing().pinned_leaders;
     let candidate = |shard: &ShardView<'_>| {
         let leader = shard.leader?;
-        let is_pinned =
-            shard.id.keyspace == DEFAULT_ID && pinned.get(&shard.id.shard) == Some(&leader);
-        let stays = is_pinned || shard.is_moving || view.copy_count(shard) < shard.holders.len();
+        let stays = !view.may_spread(shard);
         let successors =
             shard.holders.iter().copied().filter(|it| !stays && view.can_lead(*it)).collect();
         Some(((shard.id, leader), ShardLeader { leader, successors }))

@@ -290,6 +290,15 @@ function settings(partitioner, eviction, keyspace) {
     orderSetting(),
     {
       ...choice(
+        "leaders",
+        "Leaders",
+        ["auto", "home", "spread"],
+        "Home is the node that gets most requests. Auto is home with one shard, and otherwise spread.",
+      ),
+      modes: ["paxos", "raft", "primary-replica"],
+    },
+    {
+      ...choice(
         "acks",
         "Acknowledgements",
         ["sync", "async"],

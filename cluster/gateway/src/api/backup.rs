@@ -370,9 +370,10 @@ fn define(info: &KeyspaceInfo) -> Option<Keyspace> {
         consistency: info.consistency.map_or("", |level| level.name()).to_owned(),
     }
     .with_partitioner(info.partitioner.unwrap_or_default().name())
-    .with_split_size(info.split_size);
-    let evicts = info.when_full == Some(WhenFull::Evict);
-    Some(keyspace.with_options(info.ttl_jitter_percent, info.is_ordered).with_eviction(evicts))
+    .with_split_size(info.split_size)
+    .with_options(info.ttl_jitter_percent, info.is_ordered)
+    .with_eviction(info.when_full == Some(WhenFull::Evict));
+    Some(keyspace.with_leaders(info.leaders.unwrap_or_default().name()))
 }
 
 /// Returns the siblings of a key as a backup holds them.

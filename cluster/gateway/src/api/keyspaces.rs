@@ -54,6 +54,8 @@ pub(crate) struct Keyspace {
     pub(crate) consistency: Option<&'static str>,
     /// `slots`, `ring` or `range`, except in a local keyspace.
     pub(crate) partitioner: Option<&'static str>,
+    /// `auto`, `home` or `spread`, in a Paxos, Raft or primary-replica keyspace.
+    pub(crate) leaders: Option<&'static str>,
     /// With the range partitioner, the size above which a range splits, or 0 for none.
     pub(crate) split_size_bytes: Option<u64>,
     /// The number of keys on the node that answers.
@@ -119,6 +121,9 @@ pub(crate) struct KeyspaceSettings {
     /// `slots` (the default), `ring` (consistent hashing) or `range` (ordered keys). Fixed at creation.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) partitioner: Option<String>,
+    /// Where the leaders or primaries are: `home` (on the node with most requests), `spread`, or `auto` (`home` with one shard).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) leaders: Option<String>,
     /// With the range partitioner, the size above which a range splits, or 0 for none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) split_size_bytes: Option<u64>,
@@ -261,6 +266,7 @@ impl KeyspaceSettings {
         options.acks = choice(self.acks.as_deref())?;
         options.conflicts = choice(self.conflicts.as_deref())?;
         options.partitioner = choice(self.partitioner.as_deref())?;
+        options.leaders = choice(self.leaders.as_deref())?;
         options.consistency = choice(self.consistency.as_deref())?;
         if i64::try_from(self.memory_max_bytes.unwrap_or(0)).is_err() {
             return Err(Code::InvalidArgument.error("`memory_max_bytes` is out of range"));
@@ -304,6 +310,7 @@ fn describe(info: &KeyspaceInfo) -> Keyspace {
         conflicts: info.conflicts.map(|conflicts| conflicts.name()),
         consistency: info.consistency.map(|consistency| consistency.name()),
         partitioner: info.partitioner.map(|partitioner| partitioner.name()),
+        leaders: info.leaders.map(|setting| setting.name()),
         split_size_bytes: info.split_size,
         node_keys: info.status.keys,
         node_memory_bytes: info.status.bytes_used,

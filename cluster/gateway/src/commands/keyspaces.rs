@@ -32,7 +32,7 @@ const USAGE: &[&str] = &[
     "    Creates <name>-1 to <name>-15, the other databases of clients that start in <name>.",
     "ALTER <name> <option> <value> [<option> <value> ...]",
     "    Changes REPLICAS, MEMORY-MAX, EVICTION, DEFAULT-TTL-MS, TTL-JITTER-PERCENT, ACKS, CONSISTENCY,",
-    "    WHEN-FULL or SPLIT-SIZE. With RESET yes, default or cache returns to the configuration.",
+    "    WHEN-FULL, LEADERS or SPLIT-SIZE. With RESET yes, default or cache returns to the configuration.",
     "DROP <name>",
     "    Deletes a keyspace with all of its keys.",
     "RANGES <name>",
@@ -51,7 +51,7 @@ const USAGE: &[&str] = &[
     "    Gives every key a new version and ETag, as a restore does.",
     "The options are NUMBER, REPLICAS, SHARDS, MEMORY-MAX (bytes), EVICTION, DEFAULT-TTL-MS, ACKS,",
     "TTL-JITTER-PERCENT, ORDERED yes|no, WHEN-FULL refuse|evict, CONFLICTS, CONSISTENCY, PARTITIONER,",
-    "SPLIT-SIZE (bytes) and, last, SPLIT-AT <key> [<key> ...].",
+    "LEADERS auto|home|spread, SPLIT-SIZE (bytes) and, last, SPLIT-AT <key> [<key> ...].",
 ];
 
 /// More arguments than any valid command has.
@@ -287,6 +287,7 @@ fn options(
             "ORDERED" => options.is_ordered.replace(yes_or_no(&option, value)?).is_some(),
             "RESET" => std::mem::replace(&mut options.resets, yes_or_no(&option, value)?),
             "WHEN-FULL" => options.when_full.replace(choice(value)?).is_some(),
+            "LEADERS" => options.leaders.replace(choice(value)?).is_some(),
             "ACKS" => options.acks.replace(choice(value)?).is_some(),
             "CONFLICTS" => options.conflicts.replace(choice(value)?).is_some(),
             "CONSISTENCY" => options.consistency.replace(choice(value)?).is_some(),
@@ -383,6 +384,7 @@ fn fields(keyspace: &KeyspaceInfo, placement: Option<Reply>) -> Vec<(Reply, Repl
             ("memory_auto", number((!keyspace.has_budget).into())),
             ("memory_pool_here", keyspace.pool_bytes.map_or(Reply::Null, number)),
             ("when_full", keyspace.when_full.map_or(Reply::Null, |it| Reply::bulk(it.name()))),
+            ("leaders", keyspace.leaders.map_or(Reply::Null, |it| Reply::bulk(it.name()))),
         ])
         .map(|(name, value)| (Reply::text(name), value))
         .collect()

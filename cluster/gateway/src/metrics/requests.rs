@@ -81,6 +81,8 @@ struct State {
     without_keyspace: Matrix,
     /// Indexed by keyspace number.
     by_keyspace: Vec<Option<Box<Matrix>>>,
+    /// The requests of each keyspace up to `current_second`.
+    earlier_counts: BTreeMap<u8, u64>,
     requests: u64,
     errors: u64,
     /// One histogram for each second, the current one first.
@@ -130,8 +132,13 @@ impl RequestMetrics {
         state.errors += u64::from(key.class != Class::Monitor);
     }
 
-    /// Discards old latencies, and the series of dropped keyspaces, whose numbers may be reused.
-    pub(crate) fn tick(&self, now_us: u64, has_keyspace: impl Fn(u8) -> bool) {
+    /// Discards old latencies, and the series of dropped keyspaces, whose numbers may be reused. Once a second,
+    /// returns the rate of each keyspace's requests.
+    pub(crate) fn tick(
+        &self,
+        now_us: u64,
+        has_keyspace: impl Fn(u8) -> bool,
+    ) -> Option<BTreeMap<u8, u64>> {
         let mut state = self.0.borrow_mut();
         let second = now_us / 1_000_000;
         let elapsed = second.saturating_sub(std::mem::replace(&mut state.current_second, second));
@@ -142,6 +149,7 @@ impl RequestMetrics {
         for (number, matrix) in (0..=u8::MAX).zip(&mut state.by_keyspace) {
             matrix.take_if(|_| !has_keyspace(number));
         }
+        (elapsed != 0).then(|| state.take_rates(elapsed))
     }
 
     pub(crate) fn totals(&self) -> Totals {
@@ -169,6 +177,20 @@ impl RequestMetrics {
 }
 
 impl State {
+    fn take_rates(&mut self, seconds: u64) -> BTreeMap<u8, u64> {
+        let numbered = (0..=u8::MAX).zip(&self.by_keyspace);
+        let counts = numbered.filter_map(|(number, matrix)| {
+            let all = matrix.as_deref()?.as_flattened();
+            Some((number, all.iter().map(|series| series.latency.count()).sum()))
+        });
+        let earlier = std::mem::replace(&mut self.earlier_counts, counts.collect());
+
+        let rate = |(number, count): (&u8, &u64)| {
+            (*number, count.saturating_sub(*earlier.get(number).unwrap_or(&0)) / seconds)
+        };
+        self.earlier_counts.iter().map(rate).collect()
+    }
+
     #[inline]
     fn series(&mut self, key: SeriesKey) -> &mut Series {
         let matrix = match (key.class, key.keyspace.map(usize::from)) {

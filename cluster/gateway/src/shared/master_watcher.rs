@@ -32,12 +32,15 @@ pub(crate) fn start<S: Service>(shared: Rc<Shared<S>>) -> Task<()> {
 impl<S: Service> Shared<S> {
     /// Returns the nodes that can serve database 0, beginning with the master.
     pub(crate) fn redis_nodes(&self) -> Vec<RedisNode> {
-        let Some(node) = self.service.node() else { return Vec::new() };
-        let keyspace = match &*self.initial_keyspace.borrow() {
-            Some(initial) => node.keyspace_number(&initial.name),
+        self.service.node().map_or(Vec::new(), |node| node.redis_nodes(self.first_database()))
+    }
+
+    /// Returns the number of the keyspace that is database 0, if it exists.
+    pub(crate) fn first_database(&self) -> Option<u8> {
+        match &*self.initial_keyspace.borrow() {
+            Some(initial) => self.service.keyspace_number(&initial.name),
             None => Some(KEYSPACE_DEFAULT),
-        };
-        node.redis_nodes(keyspace)
+        }
     }
 
     /// A client that has asked for a service may have subscribed to a pattern.

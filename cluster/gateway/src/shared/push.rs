@@ -241,6 +241,20 @@ impl<S: Service> Shared<S> {
                 && self.redis_notifications().is_enabled()
     }
 
+    /// Returns whether a loss of notifications would disconnect a client.
+    pub(super) fn has_event_subscriber(&self) -> bool {
+        let own_flags = self.settings.borrow().notifications;
+        let redis_flags = self.redis_notifications();
+        let mut is_found = false;
+        if own_flags.is_enabled() || redis_flags.is_enabled() {
+            self.clients.for_each(|client| {
+                let flags = if client.is_on_redis_port() { redis_flags } else { own_flags };
+                is_found |= flags.is_enabled() && client.subscriptions.may_match(b"__key");
+            });
+        }
+        is_found
+    }
+
     /// Returns whether a client may get some notification of a keyspace.
     fn may_notify(&self, client: &Client, flags: Notifications, keyspace: u8) -> bool {
         let Some(database) = self.event_database(client, keyspace) else { return false };

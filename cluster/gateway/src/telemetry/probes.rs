@@ -14,18 +14,26 @@ pub(crate) fn readiness(shared: &Shared<Node>) -> Result<(), String> {
     shared.service.readiness()
 }
 
+fn leadership(shared: &Shared<Node>) -> Result<(), String> {
+    shared.own_readiness()?;
+    let keyspace = shared.first_database().ok_or("the keyspace of database 0 does not exist")?;
+    shared.service.check_leadership(keyspace)
+}
+
 /// Answers `/livez`. The handler runs on the node's only request thread, so an answer shows that
 /// the thread is not blocked.
 pub(crate) async fn live() -> &'static str {
     "ok\n"
 }
 
-/// Answers `/readyz`. With `scope=node`, shards without a leader do not count.
+/// Answers `/readyz`. With `scope=node`, shards without a leader do not count. With `scope=leader`, the node must also
+/// lead database 0.
 pub(crate) async fn ready(Extension(caller): Extension<Caller>, uri: Uri) -> (StatusCode, String) {
     let mut pairs = uri.query().unwrap_or_default().split('&');
-    let result = match pairs.any(|pair| pair == "scope=node") {
-        true => caller.shared().own_readiness(),
-        false => readiness(caller.shared()),
+    let result = match pairs.find_map(|pair| pair.strip_prefix("scope=")) {
+        Some("node") => caller.shared().own_readiness(),
+        Some("leader") => leadership(caller.shared()),
+        _ => readiness(caller.shared()),
     };
     match result {
         Ok(()) => (StatusCode::OK, "ok\n".to_owned()),

@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 pub use evenkeel_core::placement::catalog::{
-    Acks, CatalogError, KeyspaceOptions, Mode, Partitioner, SHARED_NAME, VERSION_SUPPORTED,
-    WhenFull, check_name, printable,
+    Acks, CatalogError, KeyspaceOptions, Leaders, Mode, Partitioner, SHARED_NAME,
+    VERSION_SUPPORTED, WhenFull, check_name, printable,
 };
 pub use evenkeel_core::placement::catalog::{built_in::AlteredSettings, redis_port};
 
@@ -121,6 +121,8 @@ pub struct KeyspaceInfo {
     pub consistency: Option<Consistency>,
     /// How the shards are assigned to nodes. A local keyspace has none.
     pub partitioner: Option<Partitioner>,
+    /// Where the leaders or the primaries are, if the mode has any.
+    pub leaders: Option<Leaders>,
     /// With the range partitioner, the size in bytes above which a range splits, or 0 for none.
     pub split_size: Option<u64>,
     /// The shards, by number. A local keyspace has none.
@@ -185,6 +187,7 @@ impl KeyspaceInfo {
             conflicts: None,
             consistency: None,
             partitioner: (mode != Mode::Local).then_some(Partitioner::Slots),
+            leaders: Leaders::applies_to(mode).then_some(Leaders::Auto),
             split_size: None,
             shards: Vec::new(),
             status,

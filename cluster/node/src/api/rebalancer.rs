@@ -1,5 +1,7 @@
 //! The state of the rebalancer, and changes to its settings.
 
+use std::collections::BTreeMap;
+
 pub use evenkeel_core::placement::catalog::Rebalancing;
 
 /// What the rebalancer is doing.
@@ -46,6 +48,15 @@ pub struct RebalancerChange {
     pub delay_ms: Option<u64>,
     /// See `Rebalancing::moves_max`.
     pub moves_max: Option<u32>,
+}
+
+/// What the clients of one node do.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct ClientLoad {
+    /// The reads, writes and scans of the last second, by the number of their keyspace.
+    pub requests_per_s: BTreeMap<u8, u64>,
+    /// Whether a client subscribes to keyspace notifications.
+    pub has_event_subscribers: bool,
 }
 
 impl RebalancerState {

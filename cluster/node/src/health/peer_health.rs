@@ -70,10 +70,15 @@ impl PeerHealth {
         &self.own_offer
     }
 
-    /// Returns the peers' offers, each with the peer's name.
-    pub(crate) fn redis_offers(&self) -> impl Iterator<Item = (String, RedisOffer)> {
+    /// Returns the offers of all members, each with the member's name, beginning with the oldest.
+    pub(crate) fn redis_offers(&self, own_name: &str) -> Vec<(String, RedisOffer)> {
         let reports = self.received.current(monotonic_us()).into_iter();
-        reports.filter_map(|(name, report)| Some((name, report.redis_offer?)))
+        let of_peers = reports.filter_map(|(name, report)| Some((name, report.redis_offer?)));
+        let own = self.own_offer.current().map(|offer| (own_name.to_owned(), offer));
+
+        let mut offers = Vec::from_iter(of_peers.chain(own));
+        offers.sort_by(|one, other| (one.1.since_ms, &one.0).cmp(&(other.1.since_ms, &other.0)));
+        offers
     }
 
     /// Returns the peers' conditions, each with the name of the peer that reports it.

@@ -11,11 +11,12 @@ use std::time::Duration;
 
 use evenkeel_core::consensus::ReplicaId;
 use evenkeel_core::placement::catalog::ShardId;
-use evenkeel_core::placement::rebalance::{Observed, Scheduler};
+use evenkeel_core::placement::rebalance::{Observed, Scheduler, Traffic};
 use evenkeel_core::probes::Probe;
 use evenkeel_runtime as runtime;
 use futures_util::future::join_all;
 
+pub(crate) use self::loads::Loads;
 use self::members::MemberTimers;
 pub(crate) use self::reports::RebalancerReports;
 use crate::cluster::Admin;
@@ -25,6 +26,7 @@ use crate::placement::Placement;
 use crate::protocol_events::{ProtocolEvent, stall_at};
 
 mod backoff;
+mod loads;
 mod members;
 mod progress;
 mod reports;
@@ -52,6 +54,7 @@ pub(crate) struct Rebalancer {
 struct Term {
     scheduler: Scheduler,
     timers: MemberTimers,
+    traffic: Traffic,
     observed: Observed,
     /// When each recent transfer was requested.
     transfers: BTreeMap<(ShardId, ReplicaId), u64>,
@@ -107,6 +110,11 @@ impl Rebalancer {
                 &mut term.observed,
             );
             term.observed.partly_connected = self.reports.partly_connected();
+            term.observed.has_event_subscribers = self.reports.has_event_subscribers();
+            let loads = self.reports.keyspace_loads();
+            let master = self.reports.loads.master();
+            term.traffic.update(&map, now().0, &loads, master, &mut term.observed);
+
             let step = term.scheduler.step(&map, &term.observed);
             ProtocolEvent::RebalancerPlanned(&map, &term.observed, &step).emit();
             if step.has_too_many_down {

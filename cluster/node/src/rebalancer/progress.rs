@@ -83,7 +83,7 @@ fn explain(
     } else if !observed.is_stable {
         (Waiting, "a member has just joined, returned, failed or been drained".to_owned())
     } else if step.pending != 0 {
-        (Moving, "spreading the leaders".to_owned())
+        (Moving, "moving leaders and primaries".to_owned())
     } else if step.unplaced != 0 {
         (Blocked, explain_unplaced(map, observed))
     } else if lost.is_empty() {

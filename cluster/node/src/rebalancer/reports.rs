@@ -1,16 +1,18 @@
-//! Tells the rebalancer which members can take more work, and tells every member its progress.
+//! Tells the rebalancer which members can take more work and what their clients do, and tells every member its progress.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use evenkeel_core::consensus::ReplicaId;
-use evenkeel_core::placement::rebalance::MemberState;
+use evenkeel_core::placement::catalog::KeyspaceId;
+use evenkeel_core::placement::rebalance::{Load, MemberState};
 use evenkeel_runtime as runtime;
 use evenkeel_wire::peer::membership::{Message, Progress, Readiness};
 
 use super::INTERVAL;
 use super::backoff::StorageBackoff;
+use super::loads::Loads;
 use crate::api::{Liveness, NodeStatus, RebalancerState, RebalancerStatus};
 use crate::cluster::Membership;
 use crate::context::{NodeContext, PLACEMENT_GROUP, now};
@@ -34,12 +36,14 @@ pub(crate) struct RebalancerReports {
     membership: Rc<Membership>,
     leaders: Rc<LeaderReports>,
     health: Rc<Health>,
+    pub(crate) loads: Loads,
     /// The latest reports, each with the time of its arrival.
     readiness: RefCell<BTreeMap<ReplicaId, (Readiness, u64)>>,
     progress: RefCell<Option<(Progress, u64)>>,
 }
 
 impl RebalancerReports {
+    #[expect(clippy::too_many_arguments, reason = "one argument for each dependency")]
     pub(crate) fn new(
         context: &Rc<NodeContext>,
         storage: &Rc<Storage>,
@@ -48,6 +52,7 @@ impl RebalancerReports {
         membership: &Rc<Membership>,
         leaders: &Rc<LeaderReports>,
         health: &Rc<Health>,
+        loads: Loads,
     ) -> Rc<RebalancerReports> {
         Rc::new(RebalancerReports {
             context: Rc::clone(context),
@@ -57,6 +62,7 @@ impl RebalancerReports {
             membership: Rc::clone(membership),
             leaders: Rc::clone(leaders),
             health: Rc::clone(health),
+            loads,
             readiness: RefCell::default(),
             progress: RefCell::default(),
         })
@@ -140,6 +146,26 @@ impl RebalancerReports {
         self.readiness.borrow().iter().filter(|(_, it)| it.0.lacks_link).map(|it| *it.0).collect()
     }
 
+    /// Returns what the members have reported about their keyspaces.
+    pub(super) fn keyspace_loads(&self) -> Vec<Load> {
+        let mut loads = Vec::new();
+        for (member, (readiness, _)) in &*self.readiness.borrow() {
+            loads.extend(readiness.loads.iter().filter_map(|load| {
+                Some(Load {
+                    member: *member,
+                    keyspace: KeyspaceId(load.id.try_into().ok()?),
+                    requests_per_s: load.requests_per_s,
+                    is_large: load.is_large,
+                })
+            }));
+        }
+        loads
+    }
+
+    pub(super) fn has_event_subscribers(&self) -> bool {
+        self.readiness.borrow().values().any(|(readiness, _)| readiness.has_event_subscribers)
+    }
+
     /// Returns whether a member is suspect, or alive without a link to this node.
     fn is_in_doubt(&self, node: ReplicaId) -> bool {
         !self.placement.is_alive(node) || !self.placement.is_responsive(node)
@@ -164,6 +190,7 @@ impl RebalancerReports {
             || self.context.is_stopping()
             || !self.membership.is_published()
             || has_fault;
+        self.loads.add_to(&mut readiness);
         readiness
     }
 

@@ -6,7 +6,8 @@ use evenkeel_wire::error::RequestError;
 use evenkeel_wire::reply::Reply;
 
 use crate::api::{
-    Decided, NodeState, Operated, Operation, RebalancerChange, RebalancerStatus, ShardState,
+    ClientLoad, Decided, NodeState, Operated, Operation, RebalancerChange, RebalancerStatus,
+    ShardState,
 };
 use crate::server::Node;
 
@@ -77,6 +78,11 @@ impl Node {
     /// A member is not connected or runs an older release, or the placement group does not answer.
     pub async fn upgrade_cluster(&self) -> Result<u32, RequestError> {
         self.admin.upgrade().await
+    }
+
+    /// Tells the rebalancer what this node's clients do. Call it once a second.
+    pub fn set_client_load(&self, load: ClientLoad) {
+        self.rebalancer_reports.loads.set_own(load);
     }
 
     /// Returns the rebalancer's settings and its latest report.

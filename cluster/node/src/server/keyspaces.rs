@@ -12,8 +12,8 @@ use futures_util::future::join_all;
 
 use crate::api::{
     KEYSPACE_CACHE, KEYSPACE_DEFAULT, KEYSPACE_NAMES, KeyspaceChange, KeyspaceInfo,
-    KeyspaceOptions, KeyspaceShard, KeyspaceStatus, Mode, PipelineOrder, RangeInfo, ShardState,
-    SnapshotBegun,
+    KeyspaceOptions, KeyspaceShard, KeyspaceStatus, Leaders, Mode, PipelineOrder, RangeInfo,
+    ShardState, SnapshotBegun,
 };
 use crate::command::unknown_keyspace_error;
 use crate::context::{KeyspaceSettings, SettingsTable, Shards};
@@ -89,6 +89,7 @@ impl Node {
         let default = KeyspaceInfo {
             replicas: VOTER_COUNT_WANTED as u8,
             shards: self.consensus_shards(self.context.default_shards()),
+            leaders: Some(self.placement.map().catalog().built_in()[0].leaders()),
             ..built_in(KEYSPACE_DEFAULT, Mode::Paxos, default)
         };
         let mut keyspaces = vec![default, built_in(KEYSPACE_CACHE, Mode::Local, cache)];
@@ -272,6 +273,7 @@ impl Node {
             conflicts: (entry.mode == Mode::MultiMaster).then_some(entry.conflicts),
             consistency: (entry.mode == Mode::MultiMaster).then_some(entry.consistency),
             partitioner: (entry.mode != Mode::Local).then_some(entry.partitioner),
+            leaders: Leaders::applies_to(entry.mode).then_some(entry.leaders),
             split_size: (entry.partitioner == Partitioner::Range).then_some(entry.split_size),
             shards,
             ..describe(

@@ -9,6 +9,7 @@ use evenkeel_runtime::clock::monotonic_us;
 
 use crate::api::Mode;
 use crate::health::REPORT_AGE_US_MAX;
+use crate::placement::Route;
 use crate::server::Node;
 
 impl Node {
@@ -43,6 +44,31 @@ impl Node {
             self.has_caught_up.set(true);
         }
         Ok(())
+    }
+
+    /// Checks that this node's server leads more than half of the shards of a keyspace.
+    ///
+    /// # Errors
+    /// It does not. The text has the numbers.
+    pub fn check_leadership(&self, keyspace: u8) -> Result<(), String> {
+        let map = self.placement.map();
+        let leaders = match self.placement.route(keyspace) {
+            Some(Route::Consensus(shards)) => {
+                Vec::from_iter(shards.groups().map(|group| self.leader_reports.leader_of(group)))
+            }
+            Some(Route::PrimaryReplica(id)) => {
+                let shards = map.catalog().get(id).into_iter().flat_map(|entry| &entry.shards);
+                shards.map(|shard| self.primary_replica.host.running_primary(shard)).collect()
+            }
+            _ => return Err("the keyspace has no leaders".to_owned()),
+        };
+
+        let own =
+            leaders.iter().flatten().filter(|it| map.are_siblings(self.context.replica(), **it));
+        match own.count() {
+            count if leaders.len() < 2 * count => Ok(()),
+            count => Err(format!("the node leads {count} of {} shards", leaders.len())),
+        }
     }
 
     /// Notices that the node has caught up, even if no client asks.

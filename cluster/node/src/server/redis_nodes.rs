@@ -137,10 +137,7 @@ impl Node {
     }
 
     fn ready_redis_nodes(&self) -> Vec<RedisNode> {
-        let own = self.peer_health.own_offer().current().map(|offer| (self.own_name(), offer));
-        let mut nodes = self.describe_offers(self.peer_health.redis_offers().chain(own));
-        nodes.sort_by(|one, other| (one.since_ms, &one.name).cmp(&(other.since_ms, &other.name)));
-        nodes
+        self.describe_offers(self.peer_health.redis_offers(&self.context.config().name))
     }
 
     /// Leaves out the members that have failed, or that clients could not find.

@@ -24,7 +24,7 @@ use crate::multi_master::MultiMaster;
 use crate::placement::{KnownMembers, Placement};
 use crate::primary_replica::PrimaryReplica;
 use crate::pubsub::{Broker, ChangeFeed};
-use crate::rebalancer::{Rebalancer, RebalancerReports};
+use crate::rebalancer::{Loads, Rebalancer, RebalancerReports};
 use crate::recovery::{Loader, LogRepair, PendingShards, restore_groups};
 use crate::replication::{
     Evaluator, Expiry, FollowerReads, Groups, Leader, PaxosKeyspaces, Sweeper, ValueFetcher,
@@ -228,6 +228,7 @@ pub(super) fn assemble(
         &membership,
         &leader_reports,
         &health,
+        Loads::new(&context, &placement, &memory_keyspaces, &peer_health),
     );
 
     let rebalancer =

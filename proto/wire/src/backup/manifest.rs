@@ -142,6 +142,15 @@ impl Keyspace {
         self
     }
 
+    /// Likewise, adds `leaders`.
+    #[must_use]
+    pub fn with_leaders(mut self, setting: &str) -> Keyspace {
+        if !matches!(setting, "" | "auto") {
+            self.eviction.extend(["+LEADERS=", setting]);
+        }
+        self
+    }
+
     /// Returns the eviction policy alone.
     pub fn policy(&self) -> &str {
         self.eviction.split_once('+').map_or(&self.eviction, |(policy, _)| policy)

@@ -2,6 +2,7 @@
 //! the next one replaces it.
 
 use alloc::string::String;
+use alloc::vec::Vec;
 
 use bytes::{Bytes, BytesMut};
 use prost::Message as _;
@@ -34,8 +35,8 @@ pub enum Message {
     Busy(u64),
 }
 
-/// Whether the rebalancer may give the sender more work.
-#[derive(Clone, Copy, PartialEq, prost::Message)]
+/// Whether the rebalancer may give the sender more work, and what its clients do.
+#[derive(Clone, PartialEq, prost::Message)]
 pub struct Readiness {
     /// The sender has no space for more replicas.
     #[prost(bool, tag = "1")]
@@ -46,6 +47,26 @@ pub struct Readiness {
     /// The sender has no link to a member that is alive.
     #[prost(bool, tag = "3")]
     pub lacks_link: bool,
+    /// The keyspaces that have a home, unless all of their figures are zero.
+    #[prost(message, repeated, tag = "4")]
+    pub loads: Vec<KeyspaceLoad>,
+    /// A client of the sender subscribes to keyspace notifications.
+    #[prost(bool, tag = "5")]
+    pub has_event_subscribers: bool,
+}
+
+/// What the sender knows about one keyspace.
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub struct KeyspaceLoad {
+    /// The id of the keyspace.
+    #[prost(uint32, tag = "1")]
+    pub id: u32,
+    /// The requests of the sender's clients in the last second.
+    #[prost(uint32, tag = "2")]
+    pub requests_per_s: u32,
+    /// The sender's copy of a cache would take long to move.
+    #[prost(bool, tag = "3")]
+    pub is_large: bool,
 }
 
 /// The work that the rebalancer has left.

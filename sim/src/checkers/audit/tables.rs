@@ -73,9 +73,9 @@ const ALLOWANCES: &[(Allowance, &str)] = &[
     // Settings, statistics and reports. For a type, this is the number of its values.
     (Fixed(1), "::SettingsTable ::WarmRestartOptions ::NodeConfig ::PeerSecurity ::Authenticator"),
     (Fixed(1), "::FirewallOptions ::Acceptors ::RunInfo ::RequestMetrics ::SlowLog ::Watchdog"),
-    (Fixed(1), "topology::Cache"),
+    (Fixed(1), "topology::Cache ::ClientLoad"),
     (PerShard(1), "::KeySamples ::Bounds Placement.colocations"),
-    (PerMember(1), "peer_health::Report report_gossip::Report"),
+    (PerMember(1), "peer_health::Report report_gossip::Report membership::Readiness"),
     (PerMember(4), "ConditionTracker.tracked"),
     (Fixed(64), "Sentinel.asked_names"),
     (Fixed(65), "Metrics.errors"),

@@ -154,7 +154,11 @@ impl View<'_> {
         for (id, new) in &step.moves {
             repair_count += usize::from(self.check_move(*id, new)?);
         }
-        let is_stable = is_stable && self.down().iter().all(|it| self.state(*it) == Lost);
+        // Leaders go home also while a member is down.
+        let new_leaders = step.leaders.iter().chain(&step.primaries);
+        let home_count = new_leaders.filter(|(id, _)| self.map.has_home(id.keyspace)).count();
+        let is_stable = is_stable
+            && (home_count == change_count || self.down().iter().all(|it| self.state(*it) == Lost));
         require!(
             "balance-only-when-stable",
             is_stable || repair_count == change_count,

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
-use evenkeel_node::api::{Consistency, KeyspaceInfo, RebalancerState};
+use evenkeel_node::api::{Consistency, KeyspaceInfo, Leaders, Mode, RebalancerState};
 use evenkeel_node::node::Node;
 use evenkeel_runtime::simulated::{self, network};
 use evenkeel_wire::error::ErrorKind;
@@ -27,13 +27,31 @@ const BRIEF_OUTAGE: Duration = Duration::from_secs(5);
 const TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-type Checked = Result<(), String>;
+pub(super) type Checked = Result<(), String>;
 
 pub(super) fn start(simulation: &World) {
     if simulation.plan.knobs.has_workload(WORKLOAD) {
         let host =
             simulated::create_node("rebalancer-operator", IpAddr::from([10, 2, 0, 1]), operate);
         simulation.operators.borrow_mut().push(host);
+        let host =
+            simulated::create_node("homes-operator", IpAddr::from([10, 2, 0, 5]), give_homes);
+        simulation.operators.borrow_mut().push(host);
+    }
+}
+
+/// Gives half of the keyspaces a home, whatever their shards. A refusal changes nothing that is checked.
+async fn give_homes() {
+    let world = &*world();
+    let mut random = Random::new(world.plan.seed, "homes");
+    simulated::sleep_true(world.plan.duration / 8).await;
+
+    let mut probe = Probe::new(world, 0);
+    for KeyspaceInfo { name, leaders, .. } in keyspaces(world) {
+        if leaders.is_some() && random.coin() {
+            let command = format!("EVENKEEL KEYSPACE ALTER {name} LEADERS home");
+            probe.ask_unless(&command, |_| true).await;
+        }
     }
 }
 
@@ -68,6 +86,8 @@ async fn run_checks(world: &Rc<World>) -> Checked {
     simulated::sleep_true(CONNECT_TIMEOUT).await;
     administer(world, "BALANCE").await?;
     wait_until_idle(world).await?;
+    super::homes::check(world).await?;
+    administer(world, SHORT_DELAY).await?;
     if 3 < world.hosts.len() {
         match world.plan.seed / 3 % 3 {
             0 => check_brief_outage(world).await?,
@@ -110,7 +130,10 @@ async fn check_loss_and_return(world: &Rc<World>) -> Checked {
     wait_until_idle(world).await?;
     // With zones and weights the shares differ, and the next check looks at the zones.
     let has_equal_shares = !world.plan.knobs.has_workload(NamedWorkload::Zones);
-    for KeyspaceInfo { name, shards, .. } in keyspaces(world) {
+    // The home of a cache has a copy of each shard.
+    let is_even =
+        |it: &KeyspaceInfo| (it.mode, it.leaders) != (Mode::PrimaryReplica, Some(Leaders::Home));
+    for KeyspaceInfo { name, shards, .. } in keyspaces(world).into_iter().filter(is_even) {
         let count = |node: &String| shards.iter().filter(|it| it.replicas.contains(node)).count();
         let counts =
             BTreeMap::from_iter((0..world.hosts.len()).map(host_name).map(|it| (count(&it), it)));
@@ -135,12 +158,21 @@ async fn check_drain(world: &Rc<World>) -> Checked {
 
 /// A drain is incomplete if a keyspace has a replica on every node.
 async fn administer(simulation: &World, command: &str) -> Checked {
+    administer_unless(simulation, command, |kind| kind == ErrorKind::Incomplete).await
+}
+
+/// Repeats a command until it succeeds or gets an expected error.
+pub(super) async fn administer_unless(
+    simulation: &World,
+    command: &str,
+    is_expected: fn(ErrorKind) -> bool,
+) -> Checked {
     let line = format!("EVENKEEL {command}");
     simulation.note(&format!("the operator sends {line}"));
     let send = move || {
         let line = line.clone();
         async move {
-            Probe::new(&world(), 0).ask_unless(&line, |it| it == ErrorKind::Incomplete).await;
+            Probe::new(&world(), 0).ask_unless(&line, is_expected).await;
             true
         }
     };
@@ -184,7 +216,7 @@ fn replicas(world: &World) -> Vec<Vec<String>> {
     keyspaces(world).into_iter().flat_map(|it| it.shards).map(|shard| shard.replicas).collect()
 }
 
-fn keyspaces(world: &World) -> Vec<KeyspaceInfo> {
+pub(super) fn keyspaces(world: &World) -> Vec<KeyspaceInfo> {
     newest(world).map(|node| node.keyspaces()).unwrap_or_default()
 }
 

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use evenkeel_engine::store::EvictionPolicy;
 use evenkeel_node::api::keyspace_limits::{MEMORY_BYTES_DEFAULT, VOTER_COUNT_WANTED};
-use evenkeel_node::api::{KEYSPACE_NAMES, Mode, SHARED_NAME, WhenFull, check_name};
+use evenkeel_node::api::{KEYSPACE_NAMES, Leaders, Mode, SHARED_NAME, WhenFull, check_name};
 use serde::Serialize;
 use yaml_serde::{Mapping, Value};
 
@@ -60,6 +60,7 @@ impl Declared {
                     mode.is_durable() && !evicts && policy.is_some_and(EvictionPolicy::spares_keys),
                 ),
                 ("when_full", !mode.uses_consensus() && settings.alterable.when_full.is_some()),
+                ("leaders", !Leaders::applies_to(mode) && settings.alterable.leaders.is_some()),
                 ("replicas", mode == Mode::Local && settings.alterable.replicas.is_some()),
                 ("shards", mode == Mode::Local && settings.shards.is_some()),
                 ("partitioner", mode == Mode::Local && settings.partitioner.is_some()),

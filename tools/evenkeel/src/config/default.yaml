@@ -187,6 +187,7 @@ keyspaces:
   #   replicas: 2
   #   shards: 32
   #   partitioner: slots
+  #   leaders: auto
   #   memory_max: 256 MiB
   #   eviction: s3-fifo
   #   default_ttl: 12h

@@ -10,8 +10,8 @@ use evenkeel_node::api::keyspace_limits::{
     SPLIT_SIZE_MIN, TTL_JITTER_PERCENT_MAX, VOTER_COUNT_MAX,
 };
 use evenkeel_node::api::{
-    Acks, CatalogError, Conflicts, Consistency, KeyspaceInfo, KeyspaceOptions, Mode, Partitioner,
-    WhenFull,
+    Acks, CatalogError, Conflicts, Consistency, KeyspaceInfo, KeyspaceOptions, Leaders, Mode,
+    Partitioner, WhenFull,
 };
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -20,7 +20,7 @@ use crate::config::{eviction_policy, memory};
 use crate::input::{self, ByteSize, MILLISECONDS};
 
 /// The names of the settings in the configuration file.
-pub(crate) const KEYS: [&str; 16] = [
+pub(crate) const KEYS: [&str; 17] = [
     "replication",
     "number",
     "replicas",
@@ -37,6 +37,7 @@ pub(crate) const KEYS: [&str; 16] = [
     "ttl_jitter_percent",
     "ordered",
     "when_full",
+    "leaders",
 ];
 
 /// The settings that are given. The others have their default, or keep their value.
@@ -106,6 +107,10 @@ pub(crate) struct Alterable {
     /// sends CONSISTENCY. A new keyspace has quorum.
     #[arg(long, value_name = "one|quorum|all", value_parser = choice::<Consistency>)]
     pub consistency: Option<Consistency>,
+    /// Where the leaders or primaries are: home (on the node that gets most requests) or spread (evenly
+    /// on all nodes). A new keyspace has auto, which is home with one shard and otherwise spread.
+    #[arg(long, value_name = "auto|home|spread", value_parser = choice::<Leaders>)]
+    pub leaders: Option<Leaders>,
     /// With the range partitioner, the size above which a range splits, or 0 for none. A new keyspace
     /// has 256 MiB.
     #[arg(long, value_name = "SIZE", value_parser = split_size)]
@@ -157,6 +162,7 @@ impl Settings {
                 eviction: Some(keyspace.status.eviction.to_owned()),
                 ttl_jitter_percent: Some(keyspace.ttl_jitter_percent),
                 when_full: keyspace.when_full,
+                leaders: keyspace.leaders,
                 acks: keyspace.acks,
                 consistency: keyspace.consistency,
             },
@@ -179,6 +185,7 @@ impl Settings {
             "memory_max" => alterable.memory_max = text.map(memory_max_or_share).transpose()?,
             "default_ttl" => alterable.default_ttl = text.map(default_ttl).transpose()?,
             "when_full" => alterable.when_full = text.map(choice).transpose()?,
+            "leaders" => alterable.leaders = text.map(choice).transpose()?,
             "acks" => alterable.acks = text.map(choice).transpose()?,
             "partitioner" => self.partitioner = text.map(choice).transpose()?,
             "split_size" => alterable.split_size = text.map(split_size).transpose()?,
@@ -211,6 +218,7 @@ impl Settings {
             text(self.alterable.ttl_jitter_percent),
             text(self.ordered),
             text(self.alterable.when_full.map(WhenFull::name)),
+            text(self.alterable.leaders.map(Leaders::name)),
         ];
         KEYS.into_iter().zip(values).filter_map(|(key, value)| Some((key, value?))).collect()
     }
@@ -245,6 +253,7 @@ impl Settings {
             ("TTL-JITTER-PERCENT", text(self.alterable.ttl_jitter_percent)),
             ("ORDERED", text(self.ordered)),
             ("WHEN-FULL", text(self.alterable.when_full.map(WhenFull::name))),
+            ("LEADERS", text(self.alterable.leaders.map(Leaders::name))),
             ("SPLIT-AT", self.split_at.first().cloned()),
         ];
         let given = options.into_iter().filter_map(|(name, value)| Some([name.to_owned(), value?]));
@@ -265,6 +274,7 @@ impl Settings {
         options.ttl_jitter_percent = self.alterable.ttl_jitter_percent;
         options.is_ordered = self.ordered;
         options.when_full = self.alterable.when_full;
+        options.leaders = self.alterable.leaders;
         options.acks = self.alterable.acks;
         options.conflicts = self.conflicts;
         options.partitioner = self.partitioner;

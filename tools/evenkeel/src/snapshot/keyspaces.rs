@@ -12,6 +12,7 @@ use crate::connection::failure;
 use crate::failure::{Exit, Failure};
 
 const REFUSING: (&str, &str) = ("WHEN-FULL", "refuse");
+const AUTO_LEADERS: (&str, &str) = ("LEADERS", "auto");
 const NO_JITTER: (&str, &str) = ("TTL-JITTER-PERCENT", "0");
 const UNORDERED: (&str, &str) = ("ORDERED", "no");
 
@@ -194,7 +195,8 @@ async fn define(
 ) -> Result<(), ClientError> {
     let mut settings = Vec::from(settings(keyspace));
     // Some modes refuse these options, even with their defaults.
-    let defaults = [("PARTITIONER", Partitioner::Slots.name()), NO_JITTER, UNORDERED, REFUSING];
+    let defaults =
+        [("PARTITIONER", Partitioner::Slots.name()), NO_JITTER, UNORDERED, REFUSING, AUTO_LEADERS];
     settings.retain(|(name, value)| !defaults.contains(&(name, value)));
     let words = |omitted: &str| {
         let given = settings.iter().filter(|(name, value)| *name != omitted && !value.is_empty());
@@ -209,7 +211,7 @@ async fn define(
 }
 
 /// Returns the options of `EVENKEEL KEYSPACE CREATE`. A value is empty if the mode lacks the option.
-fn settings(keyspace: &Keyspace) -> [(&'static str, String); 15] {
+fn settings(keyspace: &Keyspace) -> [(&'static str, String); 16] {
     let option = |(name, default): (&'static str, &str)| {
         let given = keyspace.options().find(|(other, _)| *other == name);
         (name, given.map_or(default, |(_, value)| value).to_owned())
@@ -232,6 +234,7 @@ fn settings(keyspace: &Keyspace) -> [(&'static str, String); 15] {
         option(NO_JITTER),
         option(UNORDERED),
         option(REFUSING),
+        option(AUTO_LEADERS),
         ("DEFAULT-TTL-MS", keyspace.default_ttl_ms.to_string()),
         ("ACKS", keyspace.acks.clone()),
         ("CONFLICTS", keyspace.conflicts.clone()),

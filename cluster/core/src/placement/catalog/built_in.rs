@@ -6,8 +6,8 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use super::{
-    Catalog, CatalogError, KeyspaceOptions, Mode, Partitioner, VERSION_SETTINGS, WhenFull, invalid,
-    plan,
+    Catalog, CatalogError, KeyspaceOptions, Leaders, Mode, Partitioner, VERSION_SETTINGS, WhenFull,
+    invalid, plan,
 };
 use crate::placement::{MapError, PlacementMap, VOTER_COUNT_WANTED};
 
@@ -27,6 +27,8 @@ pub struct AlteredSettings {
     pub ttl_jitter_percent: Option<u32>,
     #[prost(bool, optional, tag = "5")]
     evicts_when_full: Option<bool>,
+    #[prost(bool, optional, tag = "6")]
+    has_home: Option<bool>,
 }
 
 impl Catalog {
@@ -41,6 +43,10 @@ impl AlteredSettings {
         self.evicts_when_full.map(WhenFull::of)
     }
 
+    pub fn leaders(&self) -> Leaders {
+        Leaders::decode(self.has_home)
+    }
+
     /// Returns the options of `EVENKEEL KEYSPACE ALTER` that set them.
     pub fn options(&self) -> Vec<(&'static str, String)> {
         let all = [
@@ -49,6 +55,7 @@ impl AlteredSettings {
             ("EVICTION", self.eviction.clone()),
             ("DEFAULT-TTL-MS", self.default_ttl_ms.map(|ms| ms.to_string())),
             ("TTL-JITTER-PERCENT", self.ttl_jitter_percent.map(|percent| percent.to_string())),
+            ("LEADERS", self.has_home.map(|_| self.leaders().name().to_string())),
         ];
         all.into_iter().filter_map(|(name, value)| Some((name, value?))).collect()
     }
@@ -62,6 +69,7 @@ impl AlteredSettings {
             super::options::check_eviction(name, version)?;
         }
         self.when_full().unwrap_or_default().validate(mode, version)?;
+        self.leaders().validate(mode, version)?;
         super::options::check_ttls(self.default_ttl_ms(), self.ttl_jitter_percent())
     }
 }
@@ -117,6 +125,7 @@ pub fn alter(
     let evicts_when_full = options.when_full.map(|setting| setting == WhenFull::Evict);
     let new = AlteredSettings {
         evicts_when_full: evicts_when_full.or(old.evicts_when_full),
+        has_home: options.leaders.map_or(old.has_home, Leaders::encode),
         memory_bytes_max: options.memory_bytes_max.or(old.memory_bytes_max),
         eviction: options.eviction.clone().or(old.eviction),
         default_ttl_ms: options.default_ttl_ms.or(old.default_ttl_ms),

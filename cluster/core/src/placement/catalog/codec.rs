@@ -16,8 +16,8 @@ use prost::Message;
 use super::built_in::AlteredSettings;
 use super::redis_port::RedisState;
 use super::{
-    Catalog, CatalogCommand, Change, KeyRange, KeyspaceEntry, KeyspaceId, NodeProfile, Partitioner,
-    Primary, Rebalancing, Shard, ShardId, WhenFull,
+    Catalog, CatalogCommand, Change, KeyRange, KeyspaceEntry, KeyspaceId, Leaders, NodeProfile,
+    Partitioner, Primary, Rebalancing, Shard, ShardId, WhenFull,
 };
 use crate::consensus::{Configuration, ReplicaId};
 use crate::placement::MapError;
@@ -132,6 +132,8 @@ struct KeyspaceProto {
     evicts_when_full: bool,
     #[prost(bool, tag = "18")]
     inherits_eviction: bool,
+    #[prost(bool, optional, tag = "19")]
+    has_home: Option<bool>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -502,6 +504,7 @@ impl KeyspaceProto {
             is_ordered: keyspace.is_ordered,
             evicts_when_full: keyspace.when_full == WhenFull::Evict,
             inherits_eviction: keyspace.inherits_eviction,
+            has_home: keyspace.leaders.encode(),
             shards: keyspace.shards.iter().map(shard).collect(),
         }
     }
@@ -539,6 +542,7 @@ impl KeyspaceProto {
             is_ordered: self.is_ordered,
             when_full: WhenFull::of(self.evicts_when_full),
             inherits_eviction: self.inherits_eviction,
+            leaders: Leaders::decode(self.has_home),
             shards: self.shards.into_iter().map(shard).collect(),
         })
     }

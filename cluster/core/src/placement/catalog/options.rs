@@ -7,8 +7,9 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use super::{
-    Acks, CatalogError, Conflicts, Consistency, DEFAULT_TTL_MS_MAX, MEMORY_AUTO, MEMORY_BYTES_MIN,
-    Mode, Partitioner, TTL_JITTER_PERCENT_MAX, VERSION_SETTINGS, WhenFull, invalid,
+    Acks, CatalogError, Conflicts, Consistency, DEFAULT_TTL_MS_MAX, Leaders, MEMORY_AUTO,
+    MEMORY_BYTES_MIN, Mode, Partitioner, TTL_JITTER_PERCENT_MAX, VERSION_SETTINGS, WhenFull,
+    invalid,
 };
 use crate::placement::{MapError, NAME_SIZE_MAX};
 
@@ -38,6 +39,8 @@ pub struct KeyspaceOptions {
     pub consistency: Option<Consistency>,
     /// How the shards are assigned to nodes.
     pub partitioner: Option<Partitioner>,
+    /// Where the leaders or the primaries are.
+    pub leaders: Option<Leaders>,
     /// The size in bytes above which a range splits, or 0 for none.
     pub split_size: Option<u64>,
     /// The keys at which the ranges of a new keyspace begin, besides the empty key.

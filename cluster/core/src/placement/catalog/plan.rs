@@ -140,6 +140,7 @@ fn new_entry(
         conflicts: options.conflicts.unwrap_or_default(),
         consistency: options.consistency.unwrap_or_default(),
         partitioner: options.partitioner.unwrap_or_default(),
+        leaders: options.leaders.unwrap_or_default(),
         split_size: 0,
         shards: Vec::new(),
     };
@@ -220,6 +221,7 @@ pub fn alter_among(
         return Err(CatalogError::VersionTooLow { needed: VERSION_SETTINGS }.into());
     }
     new.acks = options.acks.unwrap_or(old.acks);
+    new.leaders = options.leaders.unwrap_or(old.leaders);
     new.consistency = options.consistency.unwrap_or(old.consistency);
 
     if new.replicas != old.replicas {

@@ -23,6 +23,8 @@ struct Inputs {
     replica_counts: Vec<(KeyspaceId, u8)>,
     shard_count: usize,
     pinned: BTreeSet<u16>,
+    /// The preferred primaries of the keyspaces with a home.
+    homes: Vec<Option<ReplicaId>>,
 }
 
 impl Goal {
@@ -31,12 +33,14 @@ impl Goal {
     pub(super) fn update(&mut self, view: &View<'_>) -> impl Iterator<Item = &Configuration> {
         let map = view.map;
         let catalog = view.map.catalog();
+        let with_home = catalog.shards().filter(|(_, entry, _)| entry.has_home(catalog.version()));
         let inputs = Inputs {
             profiles: map.nodes().iter().map(|it| (it.replica, map.profile_of(it))).collect(),
             without: view.members().filter(|it| !view.is_up(*it) || map.is_excluded(*it)).collect(),
             replica_counts: catalog.keyspaces().iter().map(|it| (it.id, it.replicas)).collect(),
             shard_count: view.shards.len(),
             pinned: catalog.rebalancing().pinned_shards.clone(),
+            homes: with_home.map(|(_, _, shard)| shard.preferred_primary).collect(),
         };
         let mut shards = view.shards.iter().zip(&self.shards);
         if inputs != self.inputs || !shards.all(|(shard, known)| known.contains(shard.replicas)) {

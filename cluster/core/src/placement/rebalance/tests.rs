@@ -1,6 +1,9 @@
 use super::MemberState::{Down, Full, Lost, Ready, Stalled};
+use super::view::DEFAULT_ID;
 use super::*;
-use crate::placement::catalog::{self, Change, KeyspaceOptions, Mode, Primary, Rebalancing};
+use crate::placement::catalog::{
+    self, Change, KeyspaceOptions, Leaders, Mode, Primary, Rebalancing,
+};
 use crate::placement::plan;
 use crate::placement::planner::tests::{
     apply, assert_is_separated, cluster, create, drain, totals,
@@ -92,6 +95,26 @@ impl Model {
             count += self.finish_moves();
         }
         panic!("the rebalancer does not end");
+    }
+
+    /// Creates a keyspace whose clients are on a node.
+    fn create_at(&mut self, node: u64, mode: Mode, shard_count: u16) -> KeyspaceId {
+        apply(&mut self.map, Change::RaiseVersion(catalog::VERSION_HOMES)).unwrap();
+        let leaders = (1 < shard_count).then_some(Leaders::Home);
+        let options = KeyspaceOptions { shards: Some(shard_count), leaders, ..Default::default() };
+        let name = alloc::format!("homed-{}", self.map.epoch());
+        let entry = catalog::plan::create(&self.map, &name, mode, &options).unwrap();
+        let id = entry.id;
+        apply(&mut self.map, Change::Create(entry)).unwrap();
+
+        let home = Home { server: ReplicaId(node), has_clients: true, deserves_copy: true };
+        self.observed.homes.insert(id, home);
+        id
+    }
+
+    fn leaders(&self, keyspace: KeyspaceId) -> BTreeSet<u64> {
+        let shards = View::new(&self.map, &self.observed).shards.into_iter();
+        shards.filter(|it| it.id.keyspace == keyspace).map(|it| it.leader.unwrap().0).collect()
     }
 
     fn leader_counts(&self, keyspace: usize) -> Vec<usize> {
@@ -250,4 +273,69 @@ fn a_silent_zone_keeps_only_the_replicas_that_can_serve_it() {
     model.set(&[4], Lost).run();
     assert_eq!(totals(&model.map)[3], shard_count as u64);
     assert_eq!(model.step().kept_in_zone, shard_count);
+}
+
+#[test]
+fn leaders_and_the_copies_of_caches_go_home_and_stay_there() {
+    let kinds = [(3, Mode::Raft), (3, Mode::PrimaryReplica), (6, Mode::PrimaryReplica)];
+    for ((count, mode), shard_count) in kinds.into_iter().flat_map(|it| [(it, 1), (it, 8)]) {
+        let mut model = Model::new(count);
+        let all = Vec::from_iter((0..6).map(|_| model.create_at(2, mode, shard_count)));
+        model.run();
+        assert!(all.iter().all(|id| model.leaders(*id) == [2].into()), "{count}, {mode}");
+
+        model.observed.homes.clear();
+        assert_eq!(Scheduler::default().step(&model.map, &model.observed), Step::default());
+        assert_eq!(
+            model.leader_counts(0).into_iter().max(),
+            Some(64_usize.div_ceil(count as usize))
+        );
+    }
+}
+
+#[test]
+fn a_leader_goes_home_while_a_member_is_down() {
+    for node in [1, 2] {
+        let mut model = Model::new(3);
+        let id = model.create_at(node, Mode::Paxos, 1);
+        model.set(&[3], Down).run();
+        assert_eq!(model.leaders(id), [node].into());
+    }
+}
+
+#[test]
+fn leaders_gather_without_a_known_home() {
+    let mut model = Model::new(3);
+    model.create_at(1, Mode::PrimaryReplica, 9);
+    model.create_at(1, Mode::Paxos, 9);
+    model.observed.homes.clear();
+    model.run();
+
+    // Each node has a copy of six shards of the cache.
+    let most = [4, 5].map(|keyspace| model.leader_counts(keyspace).into_iter().max());
+    assert_eq!(most, [Some(6), Some(9)]);
+}
+
+#[test]
+fn a_copy_goes_home_only_within_its_zone() {
+    for node in 1..=4 {
+        let mut model = Model::of(cluster(4, |it| (it % 2, it, 1)));
+        let id = model.create_at(node, Mode::PrimaryReplica, 4);
+        model.run();
+        assert_eq!(model.leaders(id), [node].into());
+        assert_is_separated(&model.map, node);
+    }
+}
+
+#[test]
+fn no_cache_moves_for_a_drained_home_or_under_a_subscriber() {
+    for is_drained in [true, false] {
+        let mut model = Model::new(4);
+        model.configure(|it| it.excluded.extend(is_drained.then(|| "node-1".into())));
+        model.observed.has_event_subscribers = !is_drained;
+        let all = Vec::from_iter((0..4).map(|_| model.create_at(1, Mode::PrimaryReplica, 1)));
+        model.run();
+        let at_home = all.iter().filter(|id| model.leaders(**id) == [1].into());
+        assert!(at_home.count() <= if is_drained { 0 } else { 2 });
+    }
 }

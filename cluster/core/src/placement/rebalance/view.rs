@@ -11,7 +11,7 @@ pub(super) const DEFAULT_ID: KeyspaceId = KeyspaceId(0);
 
 pub(super) struct View<'a> {
     pub(super) map: &'a PlacementMap,
-    observed: &'a Observed,
+    pub(super) observed: &'a Observed,
     /// In the order of `PlacementMap::replica_sets`.
     pub(super) shards: Vec<ShardView<'a>>,
 }
@@ -64,6 +64,22 @@ impl<'a> View<'a> {
         matches!(self.state(node), MemberState::Ready | MemberState::Full)
             && !self.map.is_excluded(node)
             && !self.observed.partly_connected.contains(&node)
+    }
+
+    /// Returns whether a shard has a leader that may pass it on. All of its replicas must be in place and running.
+    pub(super) fn may_spread(&self, shard: &ShardView<'_>) -> bool {
+        self.may_transfer(shard) && shard.holders.len() <= self.copy_count(shard)
+    }
+
+    /// Like `may_spread`, but some replicas may be down.
+    pub(super) fn may_transfer(&self, shard: &ShardView<'_>) -> bool {
+        let pinned = self.map.catalog().rebalancing().pinned_leaders.get(&shard.id.shard);
+        let is_pinned = shard.id.keyspace == DEFAULT_ID && pinned.copied() == shard.leader;
+        shard.leader.is_some() && !is_pinned && !shard.is_moving
+    }
+
+    pub(super) fn preferred_primary(&self, shard: &ShardView<'_>) -> Option<ReplicaId> {
+        self.map.catalog().shard(shard.id)?.preferred_primary
     }
 
     pub(super) fn moves_max(&self) -> usize {
