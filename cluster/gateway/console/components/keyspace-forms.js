@@ -250,7 +250,7 @@ function valuesOf(shown) {
  * @returns {Setting[]}
  */
 function settings(partitioner, eviction, keyspace) {
-  const { number, choice } = builders(keyspace);
+  const { number } = builders(keyspace);
   const budget = keyspace && !keyspace.memory_auto ? keyspace.memory_max_bytes : null;
   const memory = quantity("the memory budget", SIZE_UNITS, budget, "MiB");
   const ttl = quantity("the default TTL", TIME_UNITS, keyspace?.default_ttl_ms ?? null, "minutes");
@@ -288,6 +288,17 @@ function settings(partitioner, eviction, keyspace) {
     jitterSetting(keyspace),
     ...eviction.settings,
     orderSetting(),
+    ...replicationSettings(keyspace),
+  ];
+}
+
+/**
+ * @param {Keyspace} [keyspace] Supplies the initial values.
+ * @returns {Setting[]}
+ */
+function replicationSettings(keyspace) {
+  const { choice } = builders(keyspace);
+  return [
     {
       ...choice(
         "leaders",
