@@ -89,8 +89,11 @@ impl View for WallTimeView<'_> {
         self.view.needs_versions()
     }
 
+    /// A field expires in wall time, which the log does not have while the group's time is ahead. Only an entry with
+    /// the present time then shows that no earlier write still renews the field.
     fn observe_expiry(&self, at_ms: u64) {
-        self.view.observe_expiry(at_ms);
+        let TimeMapping { group_ms, wall_ms } = self.mapping;
+        self.view.observe_expiry(if wall_ms < group_ms { group_ms } else { at_ms });
     }
 
     fn frequency(&self, key: &[u8]) -> Option<u8> {
@@ -121,6 +124,31 @@ mod tests {
 
     const WALL_MS: u64 = 1_800_000_000_000;
     const DAY_MS: u64 = 86_400_000;
+
+    /// Has no keys, and records the time that the log must have reached.
+    #[derive(Default)]
+    struct Recorder(std::cell::Cell<u64>);
+
+    impl View for Recorder {
+        fn get(&self, _: &[u8]) -> Seen<'_> {
+            unreachable!("the test reads no key")
+        }
+
+        fn observe_expiry(&self, at_ms: u64) {
+            self.0.set(at_ms);
+        }
+    }
+
+    #[test]
+    fn an_expired_field_waits_for_the_log_also_while_the_group_is_ahead() {
+        for (lead_ms, needed_ms) in [(0, WALL_MS - 5), (9_000, WALL_MS + 9_000)] {
+            let recorder = Recorder::default();
+            TimeMapping::new(WALL_MS + lead_ms, lead_ms)
+                .view(&recorder)
+                .observe_expiry(WALL_MS - 5);
+            assert_eq!(recorder.0.get(), needed_ms);
+        }
+    }
 
     #[test]
     fn a_key_expires_at_its_wall_time_deadline() {
