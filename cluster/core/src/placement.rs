@@ -39,7 +39,7 @@ use core::net::SocketAddr;
 use core::ops::Range;
 
 use self::catalog::{Catalog, CatalogError};
-use self::slots::SLOT_COUNT;
+use self::slots::{SLOT_COUNT, SlotLayout};
 use crate::consensus::{Configuration, ReplicaId};
 
 /// Maximum number of nodes in a cluster.
@@ -351,16 +351,12 @@ impl PlacementMap {
     /// Returns the shard that owns a hash slot. Panics unless `slot < SLOT_COUNT`.
     pub fn shard_of(&self, slot: u16) -> u16 {
         assert!(slot < SLOT_COUNT, "hash slot {slot} is out of range");
-        let shard = usize::from(slot) * self.shards.len() / usize::from(SLOT_COUNT);
-        shard as u16 // Less than `shards.len()`, which is at most `SLOT_COUNT`.
+        SlotLayout::equal(self.shards.len()).shard_of(slot)
     }
 
     /// Returns the hash slots of a shard. Panics if the shard does not exist.
     pub fn slots_of(&self, shard: u16) -> Range<u16> {
-        assert!(usize::from(shard) < self.shards.len(), "shard {shard} is out of range");
-        let first =
-            |shard: usize| (shard * usize::from(SLOT_COUNT)).div_ceil(self.shards.len()) as u16;
-        first(usize::from(shard))..first(usize::from(shard) + 1)
+        SlotLayout::equal(self.shards.len()).slots_of(shard)
     }
 
     /// Applies a command and increments the epoch. On error the map is unchanged.

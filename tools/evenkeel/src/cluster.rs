@@ -264,11 +264,11 @@ pub(crate) fn is_part_of(member: &str, name: &str) -> bool {
 /// the data.
 fn multi_master_shards(placement: Vec<Placement>) -> Vec<Shard> {
     let count = placement.len();
-    let first_slot = |shard: usize| (shard * usize::from(slots::SLOT_COUNT)).div_ceil(count) as i64;
+    let slots_of = |shard: usize| slots::SlotLayout::equal(count).slots_of(shard as u16);
     let shard = |(number, nodes): (usize, Placement)| Shard {
         shard: number as i64,
-        slot_first: first_slot(number),
-        slot_last: first_slot(number + 1) - 1,
+        slot_first: slots_of(number).start.into(),
+        slot_last: i64::from(slots_of(number).end) - 1,
         settled: !nodes.is_moving(),
         voters: nodes.in_sync,
         voters_wanted: nodes.replicas,

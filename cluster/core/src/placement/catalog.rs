@@ -30,7 +30,7 @@ pub use self::ranges::{
 pub use self::rebalancing::Rebalancing;
 use self::redis_port::{RedisState, VERSION_REDIS_PORT};
 pub use self::when_full::WhenFull;
-use super::slots::SLOT_COUNT;
+use super::slots::SlotLayout;
 use super::{MapError, NAME_SIZE_MAX, NodeInfo, PlacementMap, VOTER_COUNT_MAX};
 use crate::consensus::{Configuration, ReplicaId};
 
@@ -452,17 +452,19 @@ impl KeyspaceEntry {
         self.name == SYSTEM_NAME
     }
 
+    /// Returns how the hash slots are divided. A local keyspace counts as one shard.
+    pub fn layout(&self) -> SlotLayout {
+        SlotLayout::equal(self.shards.len().max(1))
+    }
+
     /// Returns the shard that owns a hash slot. Returns 0 in a local keyspace.
     pub fn shard_of(&self, slot: u16) -> u16 {
-        (usize::from(slot) * self.shards.len() / usize::from(SLOT_COUNT)) as u16
+        self.layout().shard_of(slot)
     }
 
     /// Returns the hash slots of a shard. Panics if the shard does not exist.
     pub fn slots_of(&self, shard: u16) -> Range<u16> {
-        assert!(usize::from(shard) < self.shards.len(), "shard {shard} is out of range");
-        let first =
-            |shard: usize| (shard * usize::from(SLOT_COUNT)).div_ceil(self.shards.len()) as u16;
-        first(usize::from(shard))..first(usize::from(shard) + 1)
+        self.layout().slots_of(shard)
     }
 
     fn validate(&self, map: &PlacementMap) -> Result<(), MapError> {

@@ -1,5 +1,9 @@
 //! Maps keys to hash slots, compatibly with Redis Cluster.
 
+pub use self::layout::SlotLayout;
+
+mod layout;
+
 /// The number of hash slots in a cluster.
 pub const SLOT_COUNT: u16 = 16_384;
 

@@ -233,12 +233,12 @@ impl Caller {
             let describe = |(number, shard): (u32, &evenkeel_node::api::KeyspaceShard)| {
                 let current: BTreeSet<&String> =
                     shard.in_sync.iter().chain(&shard.leader).collect();
-                let start =
-                    |shard: u32| (shard * u32::from(slots::SLOT_COUNT)).div_ceil(count) as u16;
+                let slots =
+                    slots::SlotLayout::equal(count as usize).slots_of((number % count) as u16);
                 Shard {
                     shard: number as u16,
-                    first_slot: start(number % count),
-                    last_slot: start(number % count + 1) - 1,
+                    first_slot: slots.start,
+                    last_slot: slots.end - 1,
                     leader: shard.leader.clone(),
                     replicas: shard.replicas.clone(),
                     lag: 0,

@@ -154,13 +154,12 @@ pub(super) fn shards_reply(states: &[ShardState]) -> Reply {
 
 /// `count` is the number of shards among which the hash slots are divided.
 fn shard_reply(state: &ShardState, count: usize) -> Reply {
-    let first = |shard: usize| (shard * usize::from(slots::SLOT_COUNT)).div_ceil(count) as i64;
-    let shard = usize::from(state.shard);
+    let slots = slots::SlotLayout::equal(count).slots_of(state.shard);
     let optional = |name: &Option<String>| name.as_ref().map_or(Reply::Null, Reply::bulk);
     Reply::Map(vec![
         (Reply::text("shard"), Reply::Integer(i64::from(state.shard))),
-        (Reply::text("slot_first"), Reply::Integer(first(shard))),
-        (Reply::text("slot_last"), Reply::Integer(first(shard + 1) - 1)),
+        (Reply::text("slot_first"), Reply::Integer(slots.start.into())),
+        (Reply::text("slot_last"), Reply::Integer(i64::from(slots.end) - 1)),
         (Reply::text("leader"), optional(&state.leader)),
         (Reply::text("voters_wanted"), bulk_array(&state.voters_wanted)),
         (Reply::text("voters"), bulk_array(&state.voters)),

@@ -7,7 +7,7 @@
 use std::ops::Range;
 
 use evenkeel_core::placement::catalog::{KeyspaceEntry, KeyspaceId, Mode, Partitioner, ShardId};
-use evenkeel_core::placement::slots::SLOT_COUNT;
+use evenkeel_core::placement::slots::{SLOT_COUNT, SlotLayout};
 
 /// The consensus group that stores the placement map.
 pub(crate) const PLACEMENT_GROUP: u32 = 0;
@@ -91,9 +91,9 @@ impl Shards {
         first..first + self.count
     }
 
-    /// Returns the group that owns a hash slot in the shards' store. Must agree with `PlacementMap::shard_of`.
+    /// Returns the group that owns a hash slot in the shards' store.
     pub(crate) fn group_of(self, slot: u16) -> u32 {
-        self.groups().start + u32::from(slot) * self.count / u32::from(SLOT_COUNT)
+        self.groups().start + u32::from(self.layout().shard_of(slot))
     }
 
     /// Returns the hash slots of a group. They are empty unless it is one of these shards.
@@ -103,9 +103,13 @@ impl Shards {
         } else if self.are_ranges() {
             return 0..SLOT_COUNT;
         }
-        let shard = group - self.groups().start;
-        let first = |shard: u32| (shard * u32::from(SLOT_COUNT)).div_ceil(self.count) as u16;
-        first(shard)..first(shard + 1)
+        self.layout().slots_of((group - self.groups().start) as u16)
+    }
+
+    /// A dropped keyspace has no shards.
+    #[inline]
+    fn layout(self) -> SlotLayout {
+        SlotLayout::equal(self.count.max(1) as usize)
     }
 }
 

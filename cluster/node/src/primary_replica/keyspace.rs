@@ -7,7 +7,7 @@ use std::rc::Rc;
 
 use evenkeel_core::consensus::ReplicaId;
 use evenkeel_core::placement::catalog::{Acks, KeyspaceEntry, KeyspaceId, ShardId};
-use evenkeel_core::placement::slots::SLOT_COUNT;
+use evenkeel_core::placement::slots::SlotLayout;
 use evenkeel_core::planted::PlantedBug;
 use evenkeel_engine::ValueType;
 use evenkeel_engine::store::{ChunkTable, Rank, Value};
@@ -29,7 +29,7 @@ const REPAIR_PARTS: u64 = 4;
 #[derive(evenkeel_derive::Tables)]
 pub(super) struct Keyspace {
     id: KeyspaceId,
-    shard_count: u16,
+    layout: SlotLayout,
     is_sync: Cell<bool>,
     is_replicated: Cell<bool>,
     /// The map epoch at which `acks async` last ended, or 0.
@@ -66,7 +66,7 @@ impl Keyspace {
         let terms = vec![Cell::default(); entry.shards.len()].into();
         Rc::new(Keyspace {
             id,
-            shard_count,
+            layout: entry.layout(),
             is_sync: Cell::new(entry.acks == Acks::Sync),
             is_replicated: Cell::default(),
             async_until: Cell::new(0),
@@ -224,24 +224,20 @@ impl Keyspace {
     }
 
     pub(super) fn shard_count(&self) -> u16 {
-        self.shard_count
+        self.layout.shard_count()
     }
 
     pub(super) fn shards(&self) -> impl Iterator<Item = ShardId> {
-        (0..self.shard_count).map(|shard| self.shard(shard))
+        (0..self.shard_count()).map(|shard| self.shard(shard))
     }
 
-    /// Agrees with `KeyspaceEntry::shard_of`.
     #[inline]
     pub(super) fn shard_of(&self, slot: u16) -> ShardId {
-        self.shard((u32::from(slot) * u32::from(self.shard_count) / u32::from(SLOT_COUNT)) as u16)
+        self.shard(self.layout.shard_of(slot))
     }
 
-    /// Agrees with `KeyspaceEntry::slots_of`.
     pub(super) fn slots_of(&self, shard: u16) -> Range<u16> {
-        let count = u32::from(self.shard_count);
-        let first = |shard: u32| (shard * u32::from(SLOT_COUNT)).div_ceil(count) as u16;
-        first(shard.into())..first(u32::from(shard) + 1)
+        self.layout.slots_of(shard)
     }
 
     /// See `Node::cached_items`.

@@ -37,10 +37,8 @@ impl<'v, 'a> Evaluation<'v, 'a> {
     ) -> std::result::Result<(), EvalError<'a>> {
         let root = found.load(from)?;
         let chunking = self.view.chunking();
-        let shard_of = |key: &[u8]| {
-            u32::from(slots::slot(key)) * u32::from(chunking.shard_count)
-                / u32::from(slots::SLOT_COUNT)
-        };
+        let layout = slots::SlotLayout::equal(chunking.shard_count.max(1).into());
+        let shard_of = |key: &[u8]| layout.shard_of(slots::slot(key));
 
         if is_move && chunking.tables && shard_of(from) == shard_of(to) {
             self.put_typed(to, (root.to_vec(), found.value_type), found.expires_at_ms);
