@@ -27,7 +27,7 @@ pub mod rebalance;
 pub mod servers;
 pub mod slots;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 pub mod voters;
 
 use alloc::borrow::ToOwned;

@@ -389,7 +389,7 @@ fn expecting() -> PlacementMap {
     map
 }
 
-pub(super) fn nodes(count: u64) -> Vec<NodeInfo> {
+pub(crate) fn nodes(count: u64) -> Vec<NodeInfo> {
     let node = |id: u64| NodeInfo {
         replica: ReplicaId(id),
         name: format!("node-{id}"),

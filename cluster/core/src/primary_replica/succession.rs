@@ -174,7 +174,24 @@ impl Members {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::placement::catalog::KeyspaceId;
+    use crate::placement::catalog::{self, KeyspaceId, KeyspaceOptions, Mode};
+    use crate::placement::tests::nodes;
+
+    #[test]
+    fn the_first_primary_of_a_shard_is_the_preferred_one() {
+        for count in 3..8 {
+            let map = PlacementMap::initial(nodes(count), 5).unwrap().starting_at(7).unwrap();
+            let options = KeyspaceOptions { shards: Some(16), ..KeyspaceOptions::default() };
+            let entry = catalog::plan::create(&map, "new", Mode::PrimaryReplica, &options).unwrap();
+
+            let members = Members::new(&map, |_| Status::default());
+            for (shard, placed) in (0..).zip(&entry.shards) {
+                let mut order = members.in_turn(ShardId { keyspace: entry.id, shard });
+                let preferred = order.find(|node| placed.replicas.contains(*node));
+                assert_eq!(placed.primary.as_ref().map(|primary| primary.node), preferred);
+            }
+        }
+    }
 
     #[test]
     fn a_restored_primary_succeeds_itself_only_if_its_replica_has_restarted_too() {

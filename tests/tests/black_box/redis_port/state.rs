@@ -46,17 +46,6 @@ fn a_loaded_script_runs_on_every_node_until_it_is_flushed(cluster: &Cluster) {
 fn notifications_reach_every_node_with_the_numbers_of_the_subscriber_s_port() {
     let temp = TempDir::new();
     let cluster = start(&temp, 3, "--keyspace shared --set listen.notify_keyspace_events=K$");
-    // The first primary of a new database may hand it over, which disconnects the subscribers.
-    let epoch = || {
-        let info = words(cluster.connect(3).ask("INFO all"));
-        info.lines().find(|line| line.starts_with("map_epoch:")).unwrap().to_owned()
-    };
-    wait_until("the placement has settled", || {
-        let before = epoch();
-        std::thread::sleep(std::time::Duration::from_secs(1));
-        before == epoch()
-    });
-
     let mut on_redis = connect(&cluster, 3, 0);
     let mut on_first = cluster.connect(3);
     [&mut on_redis, &mut on_first]

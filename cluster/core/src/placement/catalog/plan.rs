@@ -15,7 +15,7 @@ use super::{
 use crate::consensus::{Configuration, ReplicaId};
 use crate::placement::plan::{ShardLeader, drained_with, spread_leaders_by_weight};
 use crate::placement::planner::{Layout, Planner, Shares};
-use crate::placement::{MapError, PlacementMap, VOTER_COUNT_MAX, VOTER_COUNT_WANTED};
+use crate::placement::{MapError, NodeInfo, PlacementMap, VOTER_COUNT_MAX, VOTER_COUNT_WANTED};
 
 /// The default memory budget of a keyspace on each node, in bytes.
 pub const MEMORY_BYTES_DEFAULT: u64 = 256 * 1024 * 1024;
@@ -376,11 +376,9 @@ pub(super) fn check_options(
 /// copies of one node's shards are spread over all remaining nodes, so that they share its load when
 /// it fails.
 fn place(map: &PlacementMap, keyspace: &KeyspaceEntry, shard: u16) -> Shard {
-    let mut nodes: Vec<_> = map.nodes().iter().collect();
-    nodes.sort_unstable_by_key(|node| &node.name);
+    let mut nodes = in_turn(map, ShardId { keyspace: keyspace.id, shard });
     let count = nodes.len();
     let turn = usize::from(keyspace.id.0) + usize::from(shard);
-    nodes.rotate_left(turn % count);
     nodes[1..].rotate_left(turn / count % (count - 1).max(1));
 
     let mut servers = BTreeSet::new();
@@ -404,6 +402,14 @@ fn place(map: &PlacementMap, keyspace: &KeyspaceEntry, shard: u16) -> Shard {
         generation: 0,
         range: None,
     }
+}
+
+/// Returns the nodes in the order in which a shard prefers them as its primary.
+fn in_turn(map: &PlacementMap, id: ShardId) -> Vec<&NodeInfo> {
+    let mut nodes: Vec<_> = map.nodes().iter().collect();
+    nodes.sort_unstable_by_key(|node| &node.name);
+    nodes.rotate_left((usize::from(id.keyspace.0) + usize::from(id.shard)) % map.nodes().len());
+    nodes
 }
 
 /// Adds or removes replicas until each shard has the keyspace's target number, as far as the nodes
@@ -442,9 +448,12 @@ fn balanced(
     }
     planner.grow(&mut layout, keyspace.replicas.into());
     planner.balance(&mut layout, Shares::All);
-    for (shard, replicas) in keyspace.shards.iter_mut().zip(layout.replicas(map)) {
+    for ((number, shard), replicas) in (0..).zip(&mut keyspace.shards).zip(layout.replicas(map)) {
+        // Any other node would hand the shard over at once.
         if let Some(primary) = shard.primary.as_mut().filter(|it| !replicas.contains(it.node)) {
-            primary.node = replicas.voters[0];
+            let nodes = in_turn(map, ShardId { keyspace: keyspace.id, shard: number });
+            let first = nodes.iter().find(|node| replicas.contains(node.replica));
+            primary.node = first.expect("a shard has a replica").replica;
         }
         if keyspace.mode.uses_consensus() {
             shard.initial_voters = replicas.clone();
