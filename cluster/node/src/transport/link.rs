@@ -67,6 +67,9 @@ const PROVEN_US: u64 = 3 * SILENCE_US_MAX;
 /// would arrive after the requester's one-second timeout.
 const REPLY_BYTES_MAX: usize = 8 * 1024 * 1024;
 
+/// A reply of any size may join replies of this many bytes. Small requests keep passing a queued large one.
+const SMALL_REPLIES_BYTES_MAX: usize = 1024 * 1024;
+
 /// Assumed bound on clock drift: no peer's clock is slower by more than one part in this many.
 const CLOCK_DRIFT_DIVISOR: u64 = 100;
 
@@ -410,7 +413,7 @@ impl Peers {
     pub(crate) fn reserve_reply(&self, to: ReplicaId, size: usize) -> Option<ReplyReservation> {
         let link = Rc::clone(self.by_replica.borrow().get(&to)?);
         let used = link.reserved_bytes.get() + link.send_queue.borrow().reply_bytes();
-        if used != 0 && size != 0 && REPLY_BYTES_MAX < used + size {
+        if SMALL_REPLIES_BYTES_MAX < used && size != 0 && REPLY_BYTES_MAX < used + size {
             return None;
         }
         link.reserved_bytes.set(link.reserved_bytes.get() + size);

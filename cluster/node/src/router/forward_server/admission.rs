@@ -3,16 +3,18 @@
 //! A small request can have a reply of megabytes, and a reply that does not fit the send queue
 //! cannot be produced again: the value that `GETDEL` returned is already deleted. A request
 //! therefore starts only after space for its reply is reserved in the send queue. Until then it is
-//! queued, and so are the sender's later commands, so that writes enter a shard's log in arrival
-//! order.
+//! queued, and so are the sender's later commands for that shard, so that writes enter its log in
+//! arrival order. The space may be held by a request that waits for a lock, so commands for other
+//! shards pass the queue, unless they would take much of the space themselves.
 //!
 //! **Invariant.** A queued request has had no effect, so it is always safe to reject it.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::rc::Rc;
 use std::time::Duration;
 
 use evenkeel_core::consensus::ReplicaId;
+use evenkeel_core::planted::PlantedBug;
 use evenkeel_engine::limits::VALUE_SIZE_MAX;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::peer::Message as Frame;
@@ -35,11 +37,16 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// Bytes reserved for a reply in addition to its values.
 const REPLY_OVERHEAD: usize = 64;
 
+/// A request that reserves more does not pass a queued one, which might otherwise never get its space.
+const PASSING_BYTES_MAX: usize = 4 * 1024;
+
 /// The queued requests of one peer, in arrival order.
 #[derive(Default, evenkeel_derive::Tables)]
 pub(crate) struct Queue {
     requests: VecDeque<QueuedRequest>,
     bytes: usize,
+    /// The groups of all requests since the queue was last empty.
+    groups: BTreeSet<u32>,
 }
 
 struct QueuedRequest {
@@ -68,17 +75,25 @@ pub(crate) struct AdmittedRequest {
     pub(crate) is_late: bool,
 }
 
+impl Queue {
+    /// Returns whether a later request, which reserves `size` bytes, must wait behind those in the queue.
+    fn holds_up(&self, request: &Request, size: usize) -> bool {
+        let may_pass = size <= PASSING_BYTES_MAX
+            && !self.groups.contains(&request.group)
+            && !PlantedBug::QueueHoldsUpOtherShards.is_planted();
+        is_order_sensitive(&request.task) && !may_pass
+    }
+}
+
 impl ForwardServer {
     /// Starts a request if space for its reply can be reserved. Otherwise queues it, or rejects it
     /// if the queue is full.
     pub(super) fn admit(self: &Rc<Self>, from: ReplicaId, id: u64, request: Request) {
         self.in_flight_count.set(self.in_flight_count.get() + 1);
+        let size = self.reservation_size(&request);
         let must_queue =
-            self.queues.borrow().contains_key(&from) && is_order_sensitive(&request.task);
-        if !must_queue
-            && let Some(reservation) =
-                self.peers.reserve_reply(from, self.reservation_size(&request))
-        {
+            self.queues.borrow().get(&from).is_some_and(|it| it.holds_up(&request, size));
+        if !must_queue && let Some(reservation) = self.peers.reserve_reply(from, size) {
             return self.serve_admitted(AdmittedRequest {
                 id,
                 request,
@@ -94,6 +109,7 @@ impl ForwardServer {
             return self.reject(from, id);
         }
         queue.bytes = bytes;
+        queue.groups.insert(request.group);
         let queued_at_us = runtime::clock::monotonic_us();
         queue.requests.push_back(QueuedRequest { id, request, queued_at_us });
         if is_first {
@@ -177,7 +193,7 @@ impl ForwardServer {
     }
 }
 
-/// Returns whether a task must wait behind the queued requests of its sender.
+/// Returns whether a task can be part of a pipeline.
 fn is_order_sensitive(task: &Task) -> bool {
     matches!(
         task,
