@@ -543,8 +543,8 @@ planted_bugs! {
     BrokenLinkNotRelayed => "node/broken-link-not-relayed",
     /// A delayed `Hello` is reported as a rollback of its sender's log.
     DelayedHelloIsRollback => "node/delayed-hello-is-rollback",
-    /// A forwarded request that waits for reply space holds up the sender's requests for all shards.
-    QueueHoldsUpOtherShards => "node/queue-holds-up-other-shards",
+    /// A forwarded request with a large reply waits for all others of its sender, and later ones wait for it.
+    LargeReplyWaitsForAll => "node/large-reply-waits-for-all",
     /// A node without a replica of a shard waits two reply timeouts for a leader that has failed.
     SilentLeaderAwaited => "node/silent-leader-awaited",
     /// A session keeps the long reply to a write only if that is a pop.

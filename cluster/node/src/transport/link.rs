@@ -17,6 +17,7 @@ use std::rc::Rc;
 use bytes::{Bytes, BytesMut};
 use evenkeel_core::consensus::{Message, Micros, ReplicaId};
 use evenkeel_core::placement::{NodeInfo, PlacementMap, catalog};
+use evenkeel_core::planted::PlantedBug;
 use evenkeel_core::raft::Terms;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::peer::messages::{Hello, KnownMember, MapReply};
@@ -67,7 +68,8 @@ const PROVEN_US: u64 = 3 * SILENCE_US_MAX;
 /// would arrive after the requester's one-second timeout.
 const REPLY_BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// A reply of any size may join replies of this many bytes. Small requests keep passing a queued large one.
+/// A reply of any size may join replies of this many bytes. Their requests may be waiting for a lock, and
+/// further small ones keep passing a queued large one.
 const SMALL_REPLIES_BYTES_MAX: usize = 1024 * 1024;
 
 /// Assumed bound on clock drift: no peer's clock is slower by more than one part in this many.
@@ -413,7 +415,9 @@ impl Peers {
     pub(crate) fn reserve_reply(&self, to: ReplicaId, size: usize) -> Option<ReplyReservation> {
         let link = Rc::clone(self.by_replica.borrow().get(&to)?);
         let used = link.reserved_bytes.get() + link.send_queue.borrow().reply_bytes();
-        if SMALL_REPLIES_BYTES_MAX < used && size != 0 && REPLY_BYTES_MAX < used + size {
+        let is_planted = PlantedBug::LargeReplyWaitsForAll.is_planted();
+        let ignored = if is_planted { 0 } else { SMALL_REPLIES_BYTES_MAX };
+        if ignored < used && size != 0 && REPLY_BYTES_MAX < used + size {
             return None;
         }
         link.reserved_bytes.set(link.reserved_bytes.get() + size);

@@ -80,7 +80,7 @@ impl Queue {
     fn holds_up(&self, request: &Request, size: usize) -> bool {
         let may_pass = size <= PASSING_BYTES_MAX
             && !self.groups.contains(&request.group)
-            && !PlantedBug::QueueHoldsUpOtherShards.is_planted();
+            && !PlantedBug::LargeReplyWaitsForAll.is_planted();
         is_order_sensitive(&request.task) && !may_pass
     }
 }
@@ -203,4 +203,21 @@ fn is_order_sensitive(task: &Task) -> bool {
             | Task::Range { .. }
             | Task::InRange(_)
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::command::OwnedInvocation;
+
+    #[test]
+    fn only_a_small_command_for_another_shard_passes_the_queue() {
+        let queue = Queue { groups: [1].into(), ..Queue::default() };
+        let get = |group| Request::new(group, Task::Command(OwnedInvocation::of(&[b"GET", b"a"])));
+
+        assert!(!queue.holds_up(&get(2), PASSING_BYTES_MAX));
+        assert!(queue.holds_up(&get(2), PASSING_BYTES_MAX + 1));
+        assert!(queue.holds_up(&get(1), REPLY_OVERHEAD));
+        assert!(!queue.holds_up(&Request::new(1, Task::Describe), REPLY_OVERHEAD));
+    }
 }
