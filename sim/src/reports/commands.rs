@@ -41,6 +41,8 @@ struct Exchange {
     step: Option<(u32, u64)>,
     sent_ns: u64,
     commands: String,
+    /// Each `SELECT` and `CONSISTENCY`, by its position. `commands` may be cut short.
+    settings: Vec<(usize, String)>,
     replies: Option<(u64, String)>,
 }
 
@@ -76,44 +78,55 @@ impl Recorder {
         let mut text = String::new();
         let host = simulated::this_node();
         let world = world();
-        for (position, word) in commands.into_iter().flat_map(|it| it.into_iter().enumerate()) {
-            text += if text.is_empty() {
-                ""
-            } else if position == 0 {
-                "; "
-            } else {
-                " "
-            };
-            if TEXT_SIZE_MAX < text.len() {
-                text += "...";
-                break;
+        let mut settings = Vec::new();
+        let mut is_cut = false;
+        for (index, command) in commands.into_iter().enumerate() {
+            let mut setting = None::<String>;
+            for (position, word) in command.into_iter().enumerate() {
+                let word = word.as_ref();
+                if position == 0 && matches!(word, b"SELECT" | b"CONSISTENCY") {
+                    setting = Some(String::from_utf8_lossy(word).into_owned());
+                } else if let Some(name) = setting.take() {
+                    settings.push((index, format!("{name} {}", String::from_utf8_lossy(word))));
+                }
+                is_cut = is_cut || !append_word(&mut text, word, position == 0);
             }
-            push_word(&mut text, word.as_ref());
         }
+
         record("ask", host, || &text);
         let log = &mut *world.command_log.borrow_mut();
         let origin = self.clone();
         let step = log.steps.get(&host).copied();
         let sent_ns = simulated::now_ns();
-        log.exchanges.push(Exchange { host, origin, step, sent_ns, commands: text, replies: None });
+        log.exchanges.push(Exchange {
+            host,
+            origin,
+            step,
+            sent_ns,
+            commands: text,
+            settings,
+            replies: None,
+        });
         log.exchanges.len() - 1
     }
 
-    /// Logs the replies, and follows the settings that begin the pipeline.
+    /// Logs the replies, and follows the settings. A pipeline that begins with one counts as sent under them.
     pub(crate) fn end(&mut self, sent: usize, replies: &[Reply]) {
         let world = world();
         let mut log = world.command_log.borrow_mut();
         let exchange = &mut log.exchanges[sent];
-        for (command, _) in
-            exchange.commands.split("; ").zip(replies).filter(|it| *it.1 == Reply::OK)
-        {
-            match command.split_once(' ') {
+        for (index, setting) in std::mem::take(&mut exchange.settings) {
+            match setting.split_once(' ').filter(|_| replies.get(index) == Some(&Reply::OK)) {
                 Some(("SELECT", number)) => self.keyspace = number.parse().unwrap_or_default(),
-                Some(("CONSISTENCY", level)) => self.level = format!(" at {level}"),
-                _ => break,
+                Some((_, level)) => self.level = format!(" at {level}"),
+                None => (),
             }
+        }
+        if exchange.commands.starts_with("SELECT ") || exchange.commands.starts_with("CONSISTENCY ")
+        {
             exchange.origin = self.clone();
         }
+
         let text = Vec::from_iter(replies.iter().map(describe)).join("; ");
         record("answer", exchange.host, || &text);
         exchange.replies = Some((simulated::now_ns(), text));
@@ -124,6 +137,20 @@ impl Recorder {
             replies,
         );
     }
+}
+
+/// Appends a word of a command. Returns `false` if the text is long enough, and has been ended instead.
+fn append_word(text: &mut String, word: &[u8], begins_command: bool) -> bool {
+    if !text.is_empty() {
+        text.push_str(if begins_command { "; " } else { " " });
+    }
+
+    let has_room = text.len() <= TEXT_SIZE_MAX;
+    match has_room {
+        true => push_word(text, word),
+        false => text.push_str("..."),
+    }
+    has_room
 }
 
 impl CommandLog {

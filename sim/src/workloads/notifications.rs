@@ -5,6 +5,7 @@
 
 use std::collections::VecDeque;
 
+use evenkeel_core::placement::slots::{self, SlotLayout};
 use evenkeel_runtime::simulated::now_ns;
 use evenkeel_wire::reply::Reply;
 
@@ -74,7 +75,7 @@ impl NamedClient for Client {
         let reply = session.ask_as(form, &format!("SET {key} 1")).await?;
         let previous_ns = std::mem::replace(&mut self.stepped_at_ns, now_ns());
         self.answered_ns += STEP_NS_MAX.min(self.stepped_at_ns - previous_ns);
-        if !reply.is_error() {
+        if !reply.is_error() && !is_forwarded(world, session, &key) {
             self.awaited.push_back(Write { key, answered_ns: self.answered_ns });
         }
 
@@ -106,4 +107,13 @@ impl Client {
             self.event_count += 1;
         }
     }
+}
+
+/// In redirect mode, a node has only the events of the shards that it leads, but it forwards a write to `default` while
+/// it knows no leader.
+fn is_forwarded(world: &World, session: &PushSession, key: &str) -> bool {
+    let knobs = &world.plan.knobs;
+    let shard = SlotLayout::equal(knobs.shard_count as usize).shard_of(slots::slot(key.as_bytes()));
+    let leader = world.invariants.borrow().leader(u32::from(shard) + 1);
+    knobs.redirect && session.keyspace() == 0 && leader != Some(session.node())
 }
