@@ -140,6 +140,9 @@ mod tests {
         // The other workloads' checkers would take an evicted key for a lost one.
         let eviction = include_str!("keyspaces/eviction.rs");
         drawn.extend(eviction.lines().filter(|line| line.contains(" WHEN-FULL evict ")));
+        // Leaders move only in the runs that have the rebalancer.
+        let rebalancer = include_str!("keyspaces/rebalancer.rs");
+        drawn.extend(rebalancer.lines().filter(|line| line.contains(" LEADERS home")));
         let fields = format!("{:#?}", KeyspaceOptions::default());
         let fields =
             Vec::from_iter(fields.lines().filter_map(|it| Some(it.trim().split_once(':')?.0)));
