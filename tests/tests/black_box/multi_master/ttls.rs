@@ -90,6 +90,11 @@ fn a_renewed_key_keeps_its_content_and_expired_counters_do_not_fill_a_cut_off_re
         ask(&mut late, "HKEYS cart; GET points; GET base") == "apples bread; 11; 11"
     });
     assert!(matches!(late.ask("TTL cart"), Reply::Integer(700..=900)));
-    wait_until("the counters are purged", || figure(&mut late, "multi_master_tombstones") == 0);
+
+    // A busy machine needs more than one timeout for all of them.
+    let mut left = || figure(&mut late, "multi_master_tombstones");
+    while let before @ 1.. = left() {
+        wait_until("more counters are purged", || left() < before);
+    }
     assert_eq!(ask(&mut all, "DBSIZE"), "3");
 }
