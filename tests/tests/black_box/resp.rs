@@ -51,7 +51,7 @@ impl Resp {
 
     /// Sends all commands in one write, then reads all replies.
     pub(crate) fn pipeline(&mut self, commands: &[Vec<Vec<u8>>]) -> io::Result<Vec<Reply>> {
-        let bytes: Vec<u8> = commands.iter().flat_map(|command| encoded(command)).collect();
+        let bytes = Vec::from_iter(commands.iter().map(|command| encoded(command))).concat();
         self.reader.get_mut().write_all(&bytes)?;
         commands.iter().map(|_| self.reply()).collect()
     }
