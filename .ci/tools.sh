@@ -19,7 +19,7 @@ install_debian_packages() {
     command -v php >/dev/null || packages+=(php-cli)
     [ -f /usr/share/php/Predis/Autoloader.php ] || packages+=(php-predis)
     local pair
-    for pair in curl:curl openssl:openssl chromium:chromium promtool:prometheus thrift:thrift-compiler etcd:etcd-server; do
+    for pair in curl:curl rsync:rsync openssl:openssl chromium:chromium promtool:prometheus thrift:thrift-compiler etcd:etcd-server; do
         command -v "${pair%:*}" >/dev/null || packages+=("${pair#*:}")
     done
     [ -x /usr/sbin/haproxy ] || packages+=(haproxy)
@@ -82,4 +82,14 @@ use_tools() {
     if [ -d "$TOOLS/clients" ]; then export EVENKEEL_TEST_VENV="$TOOLS/clients"; fi
     if [ -d "$TOOLS/node" ]; then export EVENKEEL_TEST_NODE_MODULES="$TOOLS/node/node_modules"; fi
     if [ -d "$TOOLS/conda/plugins" ]; then export TERRAFORM_PLUGIN_DIR="$TOOLS/conda/plugins"; fi
+}
+
+# Cargo compares modification times, and the builds contain paths; a new checkout changes both. The copy has one
+# path, and only its changed files are new, so only the crates that a change affects are built again.
+enter_copy_of_checkout() {
+    local copy="$CACHE/source"
+    command -v rsync >/dev/null || install_debian_packages
+    rsync --recursive --links --perms --checksum --delete --exclude=/.git --filter=':- .gitignore' ./ "$copy"
+    ln -sfn "$PWD/.git" "$copy/.git"
+    cd "$copy" || return
 }
