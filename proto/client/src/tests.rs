@@ -226,8 +226,8 @@ fn redirect_address_parses_with_or_without_brackets() {
 /// must report each correctly.
 #[test]
 fn snapshot_client_fails_over_and_reports_each_result() {
-    let unreachable_address =
-        TcpListener::bind("127.0.0.1:0").and_then(|it| it.local_addr()).expect("a port");
+    // A port that was free a moment ago may belong to another test by now.
+    let unreachable_address = ([127, 0, 0, 1], 1).into();
     let begin = b"*4\r\n$8\r\nEVENKEEL\r\n$8\r\nSNAPSHOT\r\n$5\r\nBEGIN\r\n$1\r\n7\r\n".len();
     let next =
         b"*5\r\n$8\r\nEVENKEEL\r\n$8\r\nSNAPSHOT\r\n$4\r\nNEXT\r\n$1\r\nt\r\n$1\r\n0\r\n".len();

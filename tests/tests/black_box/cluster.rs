@@ -1,18 +1,14 @@
 //! Runs `evenkeel up` as a child process of a test.
 
-use std::cell::RefCell;
-use std::collections::VecDeque;
 use std::fs;
 use std::io::{BufRead, BufReader};
-use std::net::{Ipv4Addr, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
-use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, Instant};
 
 use crate::binary::{CommandResult, command, signal};
-use crate::node_budget;
 use crate::resp::Resp;
+use crate::{node_budget, ports};
 
 /// Offsets of a node's RESP, HTTP, Thrift, Redis and peer ports from its client port.
 const PORT_OFFSETS: [u16; 6] = [0, 1_000, 2_000, 3_000, 4_000, 10_000];
@@ -244,42 +240,15 @@ pub(crate) fn first_success(mut command: impl FnMut() -> CommandResult) -> Strin
 /// ports that `up` derives from them. Until the calling thread ends, no other test
 /// gets any of these ports, even in another process.
 pub(crate) fn free_ports(count: u16) -> u16 {
-    // The ports for clients stay below the peer ports, and those below the kernel's ephemeral range,
-    // which starts at 32768.
+    // The ports for clients stay below the peer ports.
     const PORTS: std::ops::Range<u16> = 12_000..19_000;
     const BLOCK_SIZE: u16 = 10;
     // The offsets 0 to 4000 are 0, 20, 40, 60 and 10 modulo 70, so no two blocks share a port.
     const STEP: u16 = 7 * BLOCK_SIZE;
-    // With `--test-threads 1`, all tests run on one thread, which must not keep every block.
-    const RESERVED_COUNT_MAX: usize = 32;
-    static NEXT: AtomicU16 = AtomicU16::new(0);
-    thread_local!(static RESERVED: RefCell<VecDeque<UdpSocket>> = RefCell::default());
     assert!(count < BLOCK_SIZE);
-    // The probe must not listen: a child process that is starting has a copy of it, which would
-    // accept connections in place of the node.
-    let is_free = |port| {
-        let probe =
-            socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).unwrap();
-        probe.set_reuse_address(true).unwrap();
-        probe.bind(&std::net::SocketAddrV4::new(Ipv4Addr::LOCALHOST, port).into()).is_ok()
-    };
-    let block_count = (PORTS.end - PORTS.start) / STEP;
-    let start = (std::process::id() % u32::from(block_count)) as u16;
-    for _ in 0..block_count {
-        let block = start.wrapping_add(NEXT.fetch_add(1, Ordering::Relaxed)) % block_count;
-        let first = PORTS.start + block * STEP;
-        // The UDP port with the same number is the block's lock. It is free again if the test dies.
-        let Ok(lock) = UdpSocket::bind((Ipv4Addr::LOCALHOST, first)) else { continue };
-        let mut ports = (first..first + count).flat_map(|port| PORT_OFFSETS.map(|it| port + it));
-        if ports.all(is_free) {
-            RESERVED.with_borrow_mut(|reserved| {
-                reserved.push_front(lock);
-                reserved.truncate(RESERVED_COUNT_MAX);
-            });
-            return first;
-        }
-    }
-    panic!("no {count} ports in a row are free");
+
+    let offsets = (0..count).flat_map(|node| PORT_OFFSETS.map(|offset| node + offset));
+    ports::reserve(PORTS, STEP, &Vec::from_iter(offsets))
 }
 
 /// Returns the first client port that `up` recorded in `dir`.

@@ -68,6 +68,8 @@ mod one_failure;
 mod one_redis;
 mod partition;
 mod pipelines;
+#[path = "../../../cluster/node/tests/common/ports.rs"]
+mod ports;
 mod primary_replica;
 mod programs;
 mod protection;

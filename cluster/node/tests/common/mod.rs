@@ -2,7 +2,7 @@
 //! integration tests both include this module.
 #![allow(dead_code, reason = "each test binary uses a different subset")]
 
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -18,13 +18,18 @@ use evenkeel_wire::command::OwnedCommand;
 use evenkeel_wire::peer;
 use evenkeel_wire::reply::Reply;
 
+mod ports;
 pub(crate) mod slow;
 
-/// Returns a cluster configuration whose members have loopback ports that are currently free.
+/// Returns a cluster configuration whose members have loopback ports that no other test gets.
 pub(crate) fn cluster(members: usize, shard_count: u32) -> ClusterConfig {
-    let free = || TcpListener::bind("127.0.0.1:0").unwrap();
-    let listeners: Vec<TcpListener> = (0..members * 2).map(|_| free()).collect();
-    let address = |index: usize| Endpoint::Address(listeners[index].local_addr().unwrap());
+    // The ports of the black-box tests follow these.
+    const PORTS: std::ops::Range<u16> = 10_000..12_000;
+    const BLOCK_SIZE: u16 = 20;
+    assert!(members * 2 <= usize::from(BLOCK_SIZE));
+
+    let first = ports::reserve(PORTS, BLOCK_SIZE, &Vec::from_iter(0..members as u16 * 2));
+    let address = |index: usize| Endpoint::Address(([127, 0, 0, 1], first + index as u16).into());
     let member = |index: usize| Member {
         name: format!("node-{index}"),
         peer: address(index * 2),
