@@ -181,6 +181,26 @@ fn keys_that_cannot_be_spilled_are_evicted_for_their_memory() {
 }
 
 #[test]
+fn a_lower_budget_evicts_the_unread_keys_first() {
+    let node = Standalone::start(&["cluster.shards=2"]);
+    let client = &mut node.connect();
+    let options = "REPLICATION raft SHARDS 1 WHEN-FULL evict MEMORY-MAX 67108864";
+    check(client, &format!("EVENKEEL KEYSPACE CREATE pages {options}"), "OK");
+    check(client, "SELECT pages", "OK");
+    for first in (0..2_000).step_by(100) {
+        let replies = client.ask_all((first..first + 100).map(add_unspillable));
+        assert_eq!(replies, vec![Reply::Integer(1); 100]);
+    }
+    let read = |numbers: Range<usize>| numbers.map(|number| format!("HLEN {number:04000}"));
+    assert_eq!(client.ask_all(read(0..50)), vec![Reply::Integer(1); 50]);
+
+    check(client, "EVENKEEL KEYSPACE ALTER pages MEMORY-MAX 16777216", "OK");
+    wait_until("keys are evicted", || matches!(client.ask("DBSIZE"), Reply::Integer(..1_600)));
+    assert_eq!(client.ask_all(read(0..50)), vec![Reply::Integer(1); 50]);
+    assert_eq!(client.ask_all(read(1_900..2_000)), vec![Reply::Integer(1); 100]);
+}
+
+#[test]
 #[ignore = "ci"]
 fn caches_that_lack_shared_memory_evict_the_oldest_keys_of_all() {
     let settings =

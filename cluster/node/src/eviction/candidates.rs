@@ -14,7 +14,7 @@ use super::Caches;
 use super::copied_keys::CopiedKeys;
 use super::requests::Freed;
 use super::segment_order::SegmentOrder;
-use super::shortage::{Level, Shortage};
+use super::shortage::Shortage;
 use crate::context::keyspace_of;
 use crate::encoding::entry::{Context, context};
 use crate::evaluation::hidden_keys::{chunks_of, is_hidden};
@@ -28,6 +28,8 @@ const ROUND_READ_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// Under `volatile-ttl`, a key goes if its TTL is at most this many times the lower quartile of the TTLs that were
 /// seen.
 const TTL_FACTOR: u64 = 2;
+/// While older keys are passed over, the writes in the newest one of this many parts of the log stay.
+const NEWEST_PARTS: usize = 8;
 
 /// A key that may be evicted.
 pub(super) struct Candidate {
@@ -43,6 +45,13 @@ pub(super) struct Candidate {
     value_size: usize,
     expires_at_ms: u64,
     pointer: (Location, u32),
+}
+
+/// The keys that one round examines.
+pub(super) struct Round {
+    pub(super) keys: Vec<Candidate>,
+    /// They are too few, because others were skipped as too new.
+    pub(super) is_held_back: bool,
 }
 
 pub(super) struct Candidates<'a> {
@@ -64,6 +73,12 @@ pub(super) struct Candidates<'a> {
     copied_keys: CopiedKeys,
     /// Keys were skipped as too new since the queue was last in order.
     has_skipped: bool,
+    /// Keys were left out since then, because their shard had not answered an earlier request.
+    has_left_out: bool,
+    /// The first segment of the newest part of the log, unless the log is too short to have parts.
+    newest_start: Option<u32>,
+    /// The last round was urgent, and the keys that it spared slowed it down.
+    is_pressed: bool,
 }
 
 /// The segment that is being read.
@@ -93,6 +108,9 @@ impl<'a> Candidates<'a> {
             ttl_limits_ms: BTreeMap::new(),
             copied_keys: CopiedKeys::default(),
             has_skipped: false,
+            has_left_out: false,
+            newest_start: None,
+            is_pressed: false,
         }
     }
 
@@ -111,8 +129,8 @@ impl<'a> Candidates<'a> {
         }
 
         for (to, from) in copies {
-            // A segment must not pass on a position that it has only because its keys were too new.
-            let position = match self.has_skipped {
+            // A segment must not pass on a position that it has only because its keys were passed over.
+            let position = match self.has_passed_over() {
                 true => self.order.first_position(from),
                 false => self.order.position(from).0,
             };
@@ -123,10 +141,28 @@ impl<'a> Candidates<'a> {
         self.order.retain(|segment| engine.has_segment(segment));
     }
 
-    /// Undoes the skipping of keys that were too new. It has moved their segments to the end of the queue, and may
-    /// have stopped among the newest keys.
+    /// Records that a round has left out the keys of a shard that has yet to answer.
+    pub(super) fn note_left_out(&mut self) {
+        self.has_left_out = true;
+    }
+
+    /// Records that every shard has answered.
+    pub(super) fn note_answered(&mut self) {
+        if self.has_left_out {
+            self.return_to_oldest();
+        }
+    }
+
+    /// Returns whether keys that were not in use have gone to the end of the queue, behind the newest ones.
+    fn has_passed_over(&self) -> bool {
+        self.has_skipped || self.has_left_out
+    }
+
+    /// Undoes the passing over of keys, which may have stopped among the newest ones.
     fn return_to_oldest(&mut self) {
-        if std::mem::take(&mut self.has_skipped) {
+        if self.has_passed_over() {
+            self.has_skipped = false;
+            self.has_left_out = false;
             self.order.forget_reads();
             self.cursor = None;
             self.queue.clear();
@@ -139,8 +175,8 @@ impl<'a> Candidates<'a> {
     }
 
     /// Returns the next keys whose eviction would end the shortage, or as many as one round takes.
-    pub(super) async fn take(&mut self, mut shortage: Shortage) -> Vec<Candidate> {
-        if shortage.level != Level::Usual {
+    pub(super) async fn take(&mut self, mut shortage: Shortage, takes_all: bool) -> Round {
+        if takes_all && self.has_skipped {
             self.return_to_oldest();
         }
 
@@ -149,17 +185,18 @@ impl<'a> Candidates<'a> {
         let mut read_bytes = 0;
         let first_count = self.read_count;
         let mut too_new_count = 0;
+        let mut is_held_back = false;
 
         while !shortage.is_empty()
             && taken.len() < ROUND_KEY_COUNT_MAX
             && key_bytes < ROUND_KEY_BYTES_MAX
         {
             if let Some(candidate) = self.queue.pop_front() {
-                if shortage.level == Level::Usual
-                    && self.copied_keys.is_too_new(candidate.group, candidate.version)
-                {
+                if !takes_all && self.copied_keys.is_too_new(candidate.group, candidate.version) {
                     too_new_count += 1;
                     self.has_skipped = true;
+                    continue;
+                } else if self.is_ahead_of_older_keys(&candidate) {
                     continue;
                 }
                 let is_stored = candidate.is_stored(&self.storage.store_of(candidate.group));
@@ -178,13 +215,21 @@ impl<'a> Candidates<'a> {
                     // The limit gives way before the keys that are in use.
                     self.copied_keys.note_skipped(too_new_count);
                     self.futile_count = 0;
+                    is_held_back = true;
                 }
                 break;
             }
             let Some(bytes) = self.read_piece(&shortage).await else { break };
             read_bytes += bytes;
         }
-        taken
+        Round { keys: taken, is_held_back }
+    }
+
+    /// Returns whether a key is one of the newest, and has its turn only because older ones were passed over.
+    fn is_ahead_of_older_keys(&self, candidate: &Candidate) -> bool {
+        let is_copy = candidate.written_at_ms.is_none();
+        let is_newest = self.newest_start.is_some_and(|start| start <= candidate.pointer.0.segment);
+        is_newest && !is_copy && self.has_passed_over()
     }
 
     /// Returns those of the keys that this node has no reason to spare.
@@ -221,9 +266,16 @@ impl<'a> Candidates<'a> {
         self.futile_count = 0;
     }
 
-    /// Returns whether every segment was read since the last gain.
-    pub(super) fn has_made_futile_pass(&self) -> bool {
-        self.segment_count < self.futile_count
+    /// Records whether a round was urgent, and was slowed down by the keys that it spared.
+    pub(super) fn set_pressed(&mut self, is_pressed: bool) {
+        self.is_pressed = is_pressed;
+    }
+
+    /// Returns whether the next round must spare no key. Urgency alone is no reason: after a burst of writes or a
+    /// lower limit, the keys that are not in use may be enough.
+    pub(super) fn must_take_all(&self, is_urgent: bool) -> bool {
+        let has_made_futile_pass = self.segment_count < self.futile_count;
+        has_made_futile_pass || is_urgent && self.is_pressed
     }
 
     /// Returns whether another pass, which spared no key, has gained nothing either.
@@ -271,6 +323,8 @@ impl<'a> Candidates<'a> {
         }
         segments.retain(|segment| !self.barren.contains(segment));
         self.segment_count = segments.len();
+        self.newest_start =
+            segments.iter().rev().take(segments.len() / NEWEST_PARTS).min().copied();
         let segment = segments.into_iter().min_by_key(|segment| self.order.position(*segment))?;
         // A snapshot that is arriving, or an entry that is not applied, makes its values live later.
         let is_final = !engine.is_open(segment) && segment < engine.start_segment();

@@ -29,7 +29,7 @@ use evenkeel_core::planted::PlantedBug;
 use evenkeel_engine::store::EvictionPolicy;
 use evenkeel_runtime as runtime;
 
-use self::candidates::{Candidate, Candidates};
+use self::candidates::{Candidate, Candidates, Round};
 use self::read_ages::ReadAges;
 use self::requests::Requests;
 use self::shortage::{Gauge, Level, Shortage};
@@ -58,6 +58,8 @@ const IDLE_PAUSE: Duration = Duration::from_millis(50);
 const EXHAUSTED_PAUSE: Duration = Duration::from_millis(500);
 /// A round is futile if it evicts less than one in this many of the keys that it examines.
 const FUTILE_PARTS: usize = 8;
+/// An urgent round is too slow if it spares more than one in this many.
+const PRESSED_PARTS: usize = 4;
 
 /// The keyspaces that evict, with their policies.
 type Caches = BTreeMap<KeyspaceId, EvictionPolicy>;
@@ -190,12 +192,19 @@ impl Evictor {
         write_times: &WriteTimes,
         shortage: Shortage,
     ) -> bool {
-        let takes_all = Level::Urgent <= shortage.level || candidates.has_made_futile_pass();
+        let is_urgent = Level::Urgent <= shortage.level;
+        let takes_all = candidates.must_take_all(is_urgent);
         let pauses_puts = shortage.level == Level::Critical && !candidates.is_exhausted();
-        let mut examined = candidates.take(shortage).await;
-        examined.retain(|candidate| {
-            self.is_held(candidate.group) && !self.requests.is_waiting_for(candidate.group)
-        });
+        if !self.requests.is_waiting() {
+            candidates.note_answered();
+        }
+
+        let Round { keys: mut examined, is_held_back } = candidates.take(shortage, takes_all).await;
+        let is_unanswered = |candidate: &Candidate| self.requests.is_waiting_for(candidate.group);
+        if examined.iter().any(is_unanswered) {
+            candidates.note_left_out();
+        }
+        examined.retain(|candidate| self.is_held(candidate.group) && !is_unanswered(candidate));
         for Candidate { group, version, written_at_ms, .. } in &mut examined {
             let estimate = || write_times.estimate_ms(*group, *version, self.mark_of(*group));
             written_at_ms.get_or_insert_with(estimate);
@@ -219,17 +228,25 @@ impl Evictor {
             self.requests.send(*group, &request, victims);
         }
         self.requests.wait_for(by_group.keys().copied()).await;
+        if examined.iter().any(is_unanswered) {
+            candidates.note_left_out();
+        }
 
         let mut evicted_count = 0;
+        let mut spared_count = 0;
         for candidate in &examined {
             let mut store = self.storage.store_of_mut(candidate.group);
             if candidate.is_stored(&store) {
+                spared_count += usize::from(!is_unanswered(candidate));
                 store.note_spared(candidate.freed.bytes);
             } else {
                 evicted_count += 1;
                 self.requests.note_evicted(candidate, &store);
             }
         }
+        let is_slow = is_held_back || examined.len() < PRESSED_PARTS * spared_count;
+        candidates.set_pressed(is_urgent && (takes_all || is_slow));
+
         let is_enough = takes_all || examined.len() <= FUTILE_PARTS * evicted_count;
         // A shard without a leader may have keys to evict later.
         if evicted_count != 0 && is_enough || self.requests.is_waiting() {

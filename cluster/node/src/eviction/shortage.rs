@@ -49,7 +49,7 @@ pub(super) struct Shortage {
 pub(super) enum Level {
     #[default]
     Usual,
-    /// No key is spared for its recent use.
+    /// No key is spared for its recent use, once that slows eviction down.
     Urgent,
     /// Puts also wait.
     Critical,
