@@ -7,7 +7,7 @@
 //! `FAST_BYTES_PER_SECOND`. A segment in which a read failed is checked immediately.
 
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -140,6 +140,7 @@ impl Scrubber {
                 return WakeReason::Elapsed;
             }
             self.retry(now_us);
+            self.harmless.borrow_mut().retain(|id, _| self.storage.engine().has_segment(*id));
             let wait = Duration::from_micros(end_us - now_us).min(SLEEP_MAX);
             runtime::either(runtime::sleep(wait), self.storage.damage().woken()).await;
         }
@@ -165,10 +166,6 @@ impl Scrubber {
             status.is_running = true;
             (status.bytes_read, status.bytes) = (0, bytes);
         });
-
-        let existing: BTreeSet<u32> =
-            self.storage.engine().segments().map(|(segment, _)| segment).collect();
-        self.harmless.borrow_mut().retain(|segment, _| existing.contains(segment));
 
         let mut bytes_read = 0;
         let started_us = runtime::clock::monotonic_us();
