@@ -3,7 +3,7 @@
 //!
 //! **Invariant.** The checks have no effect on the cluster.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -15,6 +15,7 @@ use evenkeel_node::observe::{Memory, Queue};
 use evenkeel_runtime::simulated::{self, clocks};
 
 use super::audit::disk_copies;
+use super::invariants::names::ShardName;
 use crate::environment::fault::NodeIndex;
 use crate::scenarios::file::FreeSpaceGuarantee;
 use crate::simulation::{Host, World, host_name};
@@ -182,7 +183,11 @@ impl World {
         let Some(max) = guarantee else { return };
         let led_ns = &mut self.monitor.borrow_mut().led_ns;
         let now_ns = simulated::now_ns();
-        for group in 1..=self.plan.knobs.shard_count {
+        let nodes = self.hosts.iter().filter_map(|host| host.node.borrow().upgrade());
+        let created = nodes.flat_map(|node| node.catalog_groups()).map(|(group, _)| group);
+        let groups = BTreeSet::from_iter((1..=self.plan.knobs.shard_count).chain(created));
+
+        for group in groups {
             let leads = |(index, host): (NodeIndex, &Host)| {
                 let node = host.node.borrow().upgrade();
                 let now = || Micros(clocks::reading(self.id(index)).monotonic_us);
@@ -194,8 +199,8 @@ impl World {
                 .get(&group)
                 .is_some_and(|led_ns| max < Duration::from_nanos(now_ns - led_ns))
             {
-                let claim =
-                    format!("shard {} has had no leader that can serve for {max:?}", group - 1);
+                let shard = ShardName(group);
+                let claim = format!("shard {shard} has had no leader that can serve for {max:?}");
                 self.fail("leaders", claim, Vec::new());
             }
         }

@@ -41,6 +41,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// After this many polls, a checkpoint starts even if it must re-append many unapplied entries.
 const POLLS_MAX: u32 = 2_000;
 
+/// The same while a live copy waits for the checkpoint. The entries may in turn be waiting for that
+/// copy, or for one that its sender has queued behind it.
+const HASTY_POLLS_MAX: u32 = 40;
+
 /// After this many polls, new incoming snapshots are refused so that the checkpoint can start.
 const SNAPSHOT_POLLS_MAX: u32 = 200;
 
@@ -220,8 +224,9 @@ impl Checkpointer {
     /// Waits until few entries are unapplied and no snapshot is being received, within limits.
     async fn wait_for_quiet(&self) {
         let is_hasty = buggify(BuggifyPoint::HastyCheckpoint);
-        let polls_max = if is_hasty { 40 } else { POLLS_MAX };
         for polls in 0.. {
+            let is_awaited = self.snapshot_receiver.awaits_checkpoint();
+            let polls_max = if is_hasty || is_awaited { HASTY_POLLS_MAX } else { POLLS_MAX };
             let is_receiving = self.snapshot_receiver.are_snapshots_arriving();
             // Receiving a shard may take minutes. An abandoned transfer would restart and be
             // abandoned again by the next checkpoint.
