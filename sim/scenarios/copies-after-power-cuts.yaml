@@ -1,4 +1,4 @@
-about: After many power cuts, two of four replicas need copies of a full cache on disk, and its shards soon commit again.
+about: After power cuts, two of four replicas need copies of a cache, and its shards soon have leaders.
 nodes: 4
 lasts: 14s
 clients: 1

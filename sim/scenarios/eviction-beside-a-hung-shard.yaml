@@ -1,4 +1,4 @@
-about: Nodes return to a full cache on disk while some of its shards cannot evict, and the others keep their newest keys.
+about: Nodes return to a full cache on disk while a shard cannot evict, and its newest keys stay.
 nodes: 5
 lasts: 8s
 clients: 1

@@ -187,7 +187,7 @@ fn a_lower_budget_evicts_the_unread_keys_first() {
     let options = "REPLICATION raft SHARDS 1 WHEN-FULL evict MEMORY-MAX 67108864";
     check(client, &format!("EVENKEEL KEYSPACE CREATE pages {options}"), "OK");
     check(client, "SELECT pages", "OK");
-    for first in (0..2_000).step_by(100) {
+    for first in (0..3_000).step_by(100) {
         let replies = client.ask_all((first..first + 100).map(add_unspillable));
         assert_eq!(replies, vec![Reply::Integer(1); 100]);
     }
@@ -195,9 +195,9 @@ fn a_lower_budget_evicts_the_unread_keys_first() {
     assert_eq!(client.ask_all(read(0..50)), vec![Reply::Integer(1); 50]);
 
     check(client, "EVENKEEL KEYSPACE ALTER pages MEMORY-MAX 16777216", "OK");
-    wait_until("keys are evicted", || matches!(client.ask("DBSIZE"), Reply::Integer(..1_600)));
+    wait_until("keys are evicted", || matches!(client.ask("DBSIZE"), Reply::Integer(..2_000)));
     assert_eq!(client.ask_all(read(0..50)), vec![Reply::Integer(1); 50]);
-    assert_eq!(client.ask_all(read(1_900..2_000)), vec![Reply::Integer(1); 100]);
+    assert_eq!(client.ask_all(read(2_900..3_000)), vec![Reply::Integer(1); 100]);
 }
 
 #[test]
