@@ -8,6 +8,7 @@ use serde_json::Value;
 use crate::binary::{CommandResult, TempDir, run};
 use crate::cluster::{Cluster, first_success, wait_until};
 use crate::resp::{Reply, Resp};
+use crate::standalone::Standalone;
 
 /// Runs `evenkeel` with space-separated arguments against the node at `port`.
 fn cli(port: u16, line: &str) -> CommandResult {
@@ -115,6 +116,29 @@ fn a_keyspace_of_each_mode_is_created_used_altered_and_dropped() {
     refuse(&mut connected, "GET key", "`orders` has been dropped");
     succeed(first, "keyspace create orders --replication paxos --number 9");
     fail(last, "get key --keyspace orders", 1, "no such key");
+}
+
+#[test]
+fn a_pipeline_sees_its_own_changes_of_keyspaces() {
+    let node = Standalone::start(&["cluster.shards=2"]);
+    let pipeline = [
+        "EVENKEEL KEYSPACE CREATE orders REPLICATION raft SHARDS 1",
+        "SELECT orders",
+        "SET before 1",
+        "EVENKEEL KEYSPACE ALTER orders DEFAULT-TTL-MS 1000000",
+        "SET after 1",
+        "TTL before",
+        "TTL after",
+        "SELECT default",
+        "DBSIZE",
+    ];
+    let replies = node.connect().ask_all(pipeline.into_iter().map(str::to_owned));
+
+    assert_eq!(replies[..5], vec![ok(); 5]);
+    let [Reply::Integer(-1), Reply::Integer(900..=1000), _, Reply::Integer(0)] = replies[5..]
+    else {
+        panic!("{replies:?}");
+    };
 }
 
 /// Writes keys without a TTL to a keyspace whose default TTL is 1,000 seconds, with 50% jitter.

@@ -202,6 +202,10 @@ impl<S> Row<S> {
     fn with_handler(spec: Spec, access: AccessRule<S>, handler: Handler<S>) -> Row<S> {
         let order = match spec.name {
             "sort" | "sort_ro" => Order::Alone, // Their patterns may name any key.
+            // A client may ask for the next parts of a snapshot ahead of time.
+            "evenkeel|snapshot" => Order::Free,
+            // They change or report keyspaces, users and nodes, on which any other command may depend.
+            name if name.starts_with("evenkeel|") => Order::Alone,
             // `WAIT` counts the replicas that have the earlier writes, so those must have completed.
             _ if spec.has(FLAG_BLOCKING) => Order::AfterEarlier,
             _ => Order::Free,
