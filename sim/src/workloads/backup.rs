@@ -127,7 +127,7 @@ async fn fetch_contents(
     let logical_time = world.history.borrow_mut().logical_time();
     let mut contents = Contents::new();
     for index in 0.. {
-        maybe_pause().await;
+        maybe_pause(world).await;
         match client.next(&begun, index).await.map_err(|error| error.to_string())? {
             Step::Part(part) => check_part(world, shard, &part, &mut contents),
             Step::Done => break,
@@ -138,10 +138,11 @@ async fn fetch_contents(
     Ok((contents, logical_time))
 }
 
-/// Sleeps for a random time in half of the calls.
-async fn maybe_pause() {
+/// Sleeps for a random time in half of the calls, while the clients write. Afterwards the backup has a deadline, which
+/// the pauses between many small parts would use up.
+async fn maybe_pause(world: &World) {
     let random = runtime::random_u64();
-    if random & 1 == 0 {
+    if random & 1 == 0 && world.asks.get() {
         runtime::sleep(Duration::from_millis((random >> 1) % PAUSE_MS_MAX)).await;
     }
 }
