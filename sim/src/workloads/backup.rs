@@ -35,8 +35,8 @@ const PAUSE_MS_MAX: u64 = 1_500;
 /// The first client number of backups in the history.
 const FIRST_CLIENT: u32 = 1_000;
 
-/// The keys and values received.
-type Contents = BTreeMap<Vec<u8>, Vec<u8>>;
+/// The keys and values received. A string with chunks has `None`, because its entry is only their root.
+type Contents = BTreeMap<Vec<u8>, Option<Vec<u8>>>;
 
 /// Starts a backup that contacts `first` first, or an arbitrary node.
 pub(crate) fn start(world: &Rc<World>, first: Option<NodeIndex>) {
@@ -99,8 +99,12 @@ async fn fetch(
     match fetched {
         Ok((contents, logical_time)) => {
             for (object, entry) in reads {
-                let outcome = Outcome::Answered(answers(world, &contents, object));
-                history.end_as_of(now_ns, entry, logical_time, outcome);
+                match answers(world, &contents, object) {
+                    Some(answers) => {
+                        history.end_as_of(now_ns, entry, logical_time, Outcome::Answered(answers));
+                    }
+                    None => history.end(now_ns, entry, Outcome::Refused("has chunks".to_owned())),
+                }
             }
             Ok(())
         }
@@ -155,8 +159,7 @@ fn check_part(world: &World, shard: u16, part: &[u8], contents: &mut Contents) {
             Vec::new(),
         );
     };
-    // Only auxiliary workloads have collections.
-    for (entry, _) in entries.typed().filter(|(_, value_type)| *value_type == 0) {
+    for (entry, value_type) in entries.typed() {
         let key_text = entry.key.escape_ascii();
         let others = [flushdb::PREFIX, commands::PREFIX, named::PREFIX];
         if others.iter().any(|prefix| entry.key.starts_with(prefix.as_bytes())) {
@@ -164,12 +167,17 @@ fn check_part(world: &World, shard: u16, part: &[u8], contents: &mut Contents) {
         }
         let is_known = (0..world.plan.objects.len())
             .any(|object| (0..KEY_COUNT).any(|key| name(world, object, key) == entry.key));
+        if value_type != 0 && !is_known {
+            continue; // A chunk, or a collection of an auxiliary workload.
+        }
+
         let is_here = of == u32::from(shard) && shard_of_key(world, entry.key) == shard;
         if !is_known || !is_here {
             let claim = format!("the backup of shard {shard} has the key `{key_text}`");
             return world.fail("backup", claim, Vec::new());
         }
-        if contents.insert(entry.key.to_vec(), entry.value.to_vec()).is_some() {
+        let value = (value_type == 0).then(|| entry.value.to_vec());
+        if contents.insert(entry.key.to_vec(), value).is_some() {
             let claim = format!("the backup of shard {shard} has the key `{key_text}` twice");
             return world.fail("backup", claim, Vec::new());
         }
@@ -180,10 +188,14 @@ fn name(world: &World, object: usize, key: usize) -> Vec<u8> {
     KeyNames { padding: world.plan.knobs.key_padding }.key(object, key).into_bytes()
 }
 
-fn answers(world: &World, contents: &Contents, object: usize) -> Vec<Answer> {
-    let value = |key| contents.get(&name(world, object, key));
+/// Returns `None` if one of the object's strings has chunks.
+fn answers(world: &World, contents: &Contents, object: usize) -> Option<Vec<Answer>> {
     let text = |value: &Vec<u8>| String::from_utf8_lossy(value).as_ref().into();
-    (0..KEY_COUNT).map(|key| Answer::Holds(value(key).map(text))).collect()
+    let answer = |key| match contents.get(&name(world, object, key)) {
+        Some(value) => Some(Answer::Holds(Some(text(value.as_ref()?)))),
+        None => Some(Answer::Holds(None)),
+    };
+    (0..KEY_COUNT).map(answer).collect()
 }
 
 /// Returns the shard that holds an object.
