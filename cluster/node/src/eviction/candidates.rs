@@ -51,7 +51,7 @@ pub(super) struct Candidate {
 pub(super) struct Round {
     pub(super) keys: Vec<Candidate>,
     /// They are too few, because others were skipped as too new.
-    pub(super) is_held_back: bool,
+    pub(super) lacks_old_keys: bool,
 }
 
 pub(super) struct Candidates<'a> {
@@ -72,13 +72,13 @@ pub(super) struct Candidates<'a> {
     ttl_limits_ms: BTreeMap<KeyspaceId, u64>,
     copied_keys: CopiedKeys,
     /// Keys were skipped as too new since the queue was last in order.
-    has_skipped: bool,
+    has_skipped_new_keys: bool,
     /// Keys were left out since then, because their shard had not answered an earlier request.
-    has_left_out: bool,
+    has_skipped_silent_shard: bool,
     /// The first segment of the newest part of the log, unless the log is too short to have parts.
     newest_start: Option<u32>,
     /// The last round was urgent, and the keys that it spared slowed it down.
-    is_pressed: bool,
+    is_sparing_too_slow: bool,
 }
 
 /// The segment that is being read.
@@ -107,10 +107,10 @@ impl<'a> Candidates<'a> {
             segment_count: 1,
             ttl_limits_ms: BTreeMap::new(),
             copied_keys: CopiedKeys::default(),
-            has_skipped: false,
-            has_left_out: false,
+            has_skipped_new_keys: false,
+            has_skipped_silent_shard: false,
             newest_start: None,
-            is_pressed: false,
+            is_sparing_too_slow: false,
         }
     }
 
@@ -142,27 +142,27 @@ impl<'a> Candidates<'a> {
     }
 
     /// Records that a round has left out the keys of a shard that has yet to answer.
-    pub(super) fn note_left_out(&mut self) {
-        self.has_left_out = true;
+    pub(super) fn note_silent_shard(&mut self) {
+        self.has_skipped_silent_shard = true;
     }
 
     /// Records that every shard has answered.
     pub(super) fn note_answered(&mut self) {
-        if self.has_left_out {
+        if self.has_skipped_silent_shard {
             self.return_to_oldest();
         }
     }
 
     /// Returns whether keys that were not in use have gone to the end of the queue, behind the newest ones.
     fn has_passed_over(&self) -> bool {
-        self.has_skipped || self.has_left_out
+        self.has_skipped_new_keys || self.has_skipped_silent_shard
     }
 
     /// Undoes the passing over of keys, which may have stopped among the newest ones.
     fn return_to_oldest(&mut self) {
         if self.has_passed_over() {
-            self.has_skipped = false;
-            self.has_left_out = false;
+            self.has_skipped_new_keys = false;
+            self.has_skipped_silent_shard = false;
             self.order.forget_reads();
             self.cursor = None;
             self.queue.clear();
@@ -176,7 +176,7 @@ impl<'a> Candidates<'a> {
 
     /// Returns the next keys whose eviction would end the shortage, or as many as one round takes.
     pub(super) async fn take(&mut self, mut shortage: Shortage, takes_all: bool) -> Round {
-        if takes_all && self.has_skipped {
+        if takes_all && self.has_skipped_new_keys {
             self.return_to_oldest();
         }
 
@@ -185,7 +185,7 @@ impl<'a> Candidates<'a> {
         let mut read_bytes = 0;
         let first_count = self.read_count;
         let mut too_new_count = 0;
-        let mut is_held_back = false;
+        let mut lacks_old_keys = false;
 
         while !shortage.is_empty()
             && taken.len() < ROUND_KEY_COUNT_MAX
@@ -194,7 +194,7 @@ impl<'a> Candidates<'a> {
             if let Some(candidate) = self.queue.pop_front() {
                 if !takes_all && self.copied_keys.is_too_new(candidate.group, candidate.version) {
                     too_new_count += 1;
-                    self.has_skipped = true;
+                    self.has_skipped_new_keys = true;
                     continue;
                 } else if self.is_ahead_of_older_keys(&candidate) {
                     continue;
@@ -215,14 +215,14 @@ impl<'a> Candidates<'a> {
                     // The limit gives way before the keys that are in use.
                     self.copied_keys.note_skipped(too_new_count);
                     self.futile_count = 0;
-                    is_held_back = true;
+                    lacks_old_keys = true;
                 }
                 break;
             }
             let Some(bytes) = self.read_piece(&shortage).await else { break };
             read_bytes += bytes;
         }
-        Round { keys: taken, is_held_back }
+        Round { keys: taken, lacks_old_keys }
     }
 
     /// Returns whether a key is one of the newest, and has its turn only because older ones were passed over.
@@ -267,15 +267,15 @@ impl<'a> Candidates<'a> {
     }
 
     /// Records whether a round was urgent, and was slowed down by the keys that it spared.
-    pub(super) fn set_pressed(&mut self, is_pressed: bool) {
-        self.is_pressed = is_pressed;
+    pub(super) fn set_sparing_too_slow(&mut self, is_sparing_too_slow: bool) {
+        self.is_sparing_too_slow = is_sparing_too_slow;
     }
 
     /// Returns whether the next round must spare no key. Urgency alone is no reason: after a burst of writes or a
     /// lower limit, the keys that are not in use may be enough.
     pub(super) fn must_take_all(&self, is_urgent: bool) -> bool {
         let has_made_futile_pass = self.segment_count < self.futile_count;
-        has_made_futile_pass || is_urgent && self.is_pressed
+        has_made_futile_pass || is_urgent && self.is_sparing_too_slow
     }
 
     /// Returns whether another pass, which spared no key, has gained nothing either.

@@ -59,7 +59,7 @@ const EXHAUSTED_PAUSE: Duration = Duration::from_millis(500);
 /// A round is futile if it evicts less than one in this many of the keys that it examines.
 const FUTILE_PARTS: usize = 8;
 /// An urgent round is too slow if it spares more than one in this many.
-const PRESSED_PARTS: usize = 4;
+const SLOW_SPARING_PARTS: usize = 4;
 
 /// The keyspaces that evict, with their policies.
 type Caches = BTreeMap<KeyspaceId, EvictionPolicy>;
@@ -199,10 +199,11 @@ impl Evictor {
             candidates.note_answered();
         }
 
-        let Round { keys: mut examined, is_held_back } = candidates.take(shortage, takes_all).await;
+        let Round { keys: mut examined, lacks_old_keys } =
+            candidates.take(shortage, takes_all).await;
         let is_unanswered = |candidate: &Candidate| self.requests.is_waiting_for(candidate.group);
         if examined.iter().any(is_unanswered) {
-            candidates.note_left_out();
+            candidates.note_silent_shard();
         }
         examined.retain(|candidate| self.is_held(candidate.group) && !is_unanswered(candidate));
         for Candidate { group, version, written_at_ms, .. } in &mut examined {
@@ -229,7 +230,7 @@ impl Evictor {
         }
         self.requests.wait_for(by_group.keys().copied()).await;
         if examined.iter().any(is_unanswered) {
-            candidates.note_left_out();
+            candidates.note_silent_shard();
         }
 
         let mut evicted_count = 0;
@@ -244,8 +245,8 @@ impl Evictor {
                 self.requests.note_evicted(candidate, &store);
             }
         }
-        let is_slow = is_held_back || examined.len() < PRESSED_PARTS * spared_count;
-        candidates.set_pressed(is_urgent && (takes_all || is_slow));
+        let is_slow = lacks_old_keys || examined.len() < SLOW_SPARING_PARTS * spared_count;
+        candidates.set_sparing_too_slow(is_urgent && (takes_all || is_slow));
 
         let is_enough = takes_all || examined.len() <= FUTILE_PARTS * evicted_count;
         // A shard without a leader may have keys to evict later.
