@@ -1,8 +1,9 @@
 //! The order of blocked clients and of their keys across nodes.
 
 use crate::binary::{TempDir, signal};
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, wait_until};
 use crate::collections::wait_for_blocked;
+use crate::http;
 use crate::primary_replica::{select, wait_until_settled};
 use crate::pubsub::next_message;
 use crate::resp::{Resp, check};
@@ -83,4 +84,33 @@ fn a_stopping_node_closes_the_connection_of_a_blocked_client() {
     wait_for_blocked(&mut cluster.connect(1), 1);
     signal(cluster.node_process_id(1).unwrap(), "TERM");
     assert_eq!(worker.reply().ok(), None);
+}
+
+#[test]
+#[ignore = "ci"]
+fn a_pop_does_not_time_out_beside_an_element_that_a_stalled_client_was_granted() {
+    let dir = TempDir::new();
+    let cluster = Cluster::start_with(&dir.path, 3, &["--set=cluster.shards=1"]);
+    let leads =
+        |node: &u16| http::get(cluster.http_port_of(*node), "/readyz?scope=leader").status == 200;
+    let mut leader = None;
+    wait_until("a node leads", || {
+        leader = (1..=3).find(leads);
+        leader.is_some()
+    });
+    let [leader, other] = [leader.unwrap(), leader.unwrap() % 3 + 1];
+
+    let [mut stalled, mut observer] = [(); 2].map(|()| cluster.connect(other));
+    stalled.send("BLPOP q 0");
+    wait_for_blocked(&mut observer, 1);
+    observer.ask("EXISTS q");
+
+    let mut client = cluster.connect(leader);
+    let process = cluster.node_process_id(other).unwrap();
+    signal(process, "STOP");
+    client.ask("RPUSH q job");
+    client.send("BLPOP q 0.01");
+    let popped = next_message(&mut client);
+    signal(process, "CONT");
+    assert_eq!(popped, "q job");
 }

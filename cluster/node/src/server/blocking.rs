@@ -4,8 +4,9 @@
 //! a lost message costs only time.
 //!
 //! **Invariant.** A pop that has started is awaited and its result is returned, whatever the timeout. None
-//! starts once the waiter is ended.
+//! starts once the waiter is ended. A command times out only after it has found each of its keys empty.
 
+use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -49,6 +50,8 @@ struct Blocked<'a> {
     refusal: &'a dyn Fn() -> Option<Reply>,
     arrival_us: u64,
     deadline_us: u64,
+    /// An attempt or a query has found no element in any key.
+    has_found_empty: Cell<bool>,
 }
 
 impl Node {
@@ -75,6 +78,7 @@ impl Node {
             refusal,
             arrival_us,
             deadline_us,
+            has_found_empty: Cell::new(false),
         };
         blocked.run().await.err().unwrap_or(Reply::NullArray)
     }
@@ -116,6 +120,10 @@ impl Blocked<'_> {
                 };
 
                 if is_last {
+                    // An element may have been there all along, granted to a client that is held up.
+                    if !self.has_found_empty.get() {
+                        self.try_all(&command).await?;
+                    }
                     return Ok(());
                 }
                 self.waiter.targets.get_or_init(|| (self.keyspace, self.pop.targets.clone()));
@@ -152,6 +160,10 @@ impl Blocked<'_> {
     ) -> Step<bool> {
         let Status { is_complete, granted, unknown, contended, .. } =
             self.settle(place, is_last).await?;
+        if is_complete && granted.or(unknown).or(contended).is_none() {
+            self.has_found_empty.set(true);
+        }
+
         // The first `XREADGROUP` creates its consumer, and reads from all streams.
         let is_stream = self.pop.wanted.kind() == Kind::Stream;
         let reads_all = is_stream && granted.is_some();
@@ -275,11 +287,13 @@ impl Blocked<'_> {
     /// Tries all keys without a grant. A pop must not need a transaction across shards.
     async fn try_all(&self, command: &OwnedInvocation) -> Step {
         if self.pop.wanted.kind() == Kind::Stream || !self.pop.spans_slots() {
-            return self.try_pop(command).await;
+            self.try_pop(command).await?;
+        } else {
+            for key in &self.pop.keys {
+                self.try_pop(&self.pop.for_key(key)).await?;
+            }
         }
-        for key in &self.pop.keys {
-            self.try_pop(&self.pop.for_key(key)).await?;
-        }
+        self.has_found_empty.set(true);
         Ok(())
     }
 
