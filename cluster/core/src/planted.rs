@@ -321,6 +321,11 @@ planted_bugs! {
     CommitAfterAbort => "node/commit-after-abort",
     /// A handover does not wait for prepared transactions.
     PreparedShardHandedOver => "node/prepared-shard-handed-over",
+    /// The number of shards changes as soon as one primary has sealed its shards.
+    FirstSealReshards => "core/first-seal-reshards",
+
+    /// The new shards of a cache get none of the receipts.
+    ReceiptsNotResharded => "node/receipts-not-resharded",
     /// Blocked clients are served in the order of their nodes, not of their arrival.
     WaitersServedByNode => "node/waiters-served-by-node",
     /// A transaction publishes without waiting for the earlier ones of other nodes.

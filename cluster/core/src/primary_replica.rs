@@ -12,6 +12,7 @@
 //! | `primary` | the state of a shard on its primary |
 //! | `roles` | adopting a map: which shards a node serves, follows or discards |
 //! | `review` | refills, and the map changes that a node proposes |
+//! | `resharding` | changing the number of a keyspace's shards |
 //! | `saved` | the copies that outlast a planned restart |
 //! | `succession` | which node should be a shard's primary |
 //!
@@ -29,6 +30,7 @@ use alloc::vec::Vec;
 use self::leases::Leases;
 pub use self::leases::{Grant, Heartbeat};
 use self::primary::PrimaryShard;
+use self::resharding::Sealing;
 use self::review::Review;
 use self::saved::Restored;
 pub use self::saved::SavedCopies;
@@ -37,12 +39,13 @@ pub use self::streams::{Ack, Batch};
 use crate::consensus::{Micros, ReplicaId};
 use crate::paxos::timing::Timing;
 use crate::placement::PlacementMap;
-use crate::placement::catalog::{CatalogCommand, Primary, ShardId};
+use crate::placement::catalog::{CatalogCommand, KeyspaceId, Primary, ShardId};
 use crate::planted::PlantedBug;
 
 mod contacts;
 mod leases;
 mod primary;
+mod resharding;
 mod review;
 mod roles;
 mod saved;
@@ -68,6 +71,8 @@ pub enum Input<'a> {
     Tick,
     /// The node has a newer placement map.
     Map(&'a PlacementMap),
+    /// The driver has reported the prepared transactions of the shards that the last `Map` gave it.
+    MapAdopted,
     /// The last `Map` has every change that was committed before this process started. Until then
     /// the process takes no part, because it may have known a newer map before a restart.
     MapConfirmed,
@@ -94,6 +99,8 @@ pub enum Input<'a> {
     TransactionPrepared(ShardId),
     /// The outcome of such a transaction is written.
     TransactionEnded(ShardId),
+    /// A coordinator has locked all keys of a keyspace, or has released them.
+    AllKeysLocked(KeyspaceId, bool),
     /// The driver has added entries that are not writes to the node's batch, such as keys of a refill.
     Copied(ReplicaId),
     /// The driver has added the last key of a refill to the node's batch.
@@ -132,7 +139,8 @@ pub enum Effect {
     Discard(ShardId),
     /// The shard's writes up to this round are on all in-sync replicas.
     Committed(ShardId, Round),
-    /// This node is no longer the primary. The outcome of its uncommitted writes is unknown.
+    /// This node is no longer the primary. The outcome of its uncommitted writes is unknown. If the number of
+    /// shards has changed, the id is that of the former layout.
     Deposed(ShardId),
     /// Propose a change of the map, and report `Input::ProposalEnded`.
     Propose(CatalogCommand),
@@ -149,7 +157,7 @@ pub struct Serving {
     pub committed: Round,
     /// The shard has other replicas, so a write may not commit at once.
     pub has_followers: bool,
-    /// False during a handover or a large write.
+    /// False during a handover or a large write, and while the shard is sealed.
     pub accepts_writes: bool,
     /// A large write is not committed yet. Only this delays the outcome of a prepared transaction.
     pub has_large_write: bool,
@@ -171,6 +179,7 @@ pub struct Replicator {
     inherited: BTreeSet<ShardId>,
     restored: Restored,
     review: Review,
+    sealing: Sealing,
 }
 
 impl Replicator {
@@ -190,6 +199,7 @@ impl Replicator {
             inherited: BTreeSet::new(),
             restored: Restored::default(),
             review: Review::default(),
+            sealing: Sealing::default(),
         };
         replicator.report_missing_copies();
         replicator
@@ -207,6 +217,7 @@ impl Replicator {
                 }
             }
             Input::Map(map) => self.on_map(map, now, effects),
+            Input::MapAdopted => self.continue_sealing(now, effects),
             Input::Restored(saved) => self.on_restored(saved),
             Input::MapConfirmed => {
                 self.judge_restored_copies(effects);
@@ -239,6 +250,7 @@ impl Replicator {
             Input::LargeWriteEnded(id) => self.on_large_write_ended(id, effects),
             Input::TransactionPrepared(id) => self.count_prepared(id, 1),
             Input::TransactionEnded(id) => self.count_prepared(id, -1),
+            Input::AllKeysLocked(id, is_locked) => self.sealing.set_locked(id, is_locked),
             Input::Copied(to) => self.streams.mark_pending(to),
             Input::Refilled(id, to) => {
                 if let Some(shard) = self.primaries.get_mut(&id) {
@@ -249,6 +261,7 @@ impl Replicator {
             Input::Flush => self.streams.flush(now, effects),
             Input::ProposalEnded(epoch) => {
                 self.review.on_proposal_ended(epoch, now.plus(self.leases.failure_timeout()));
+                self.continue_sealing(now, effects);
             }
             Input::LocalKeyspacesCleared(count) => self.leases.set_flush_count(count, now, effects),
             Input::Stop => self.on_stop(false, now, effects),

@@ -327,6 +327,16 @@ probes! {
     LeaderSentHome => "rebalancer/leader-sent-home",
     /// A copy of a cache is to move there.
     CopySentHome => "rebalancer/copy-sent-home",
+    /// The shards of a merge are to get the same replicas or the same primary.
+    GatheringPlanned => "resharding/gathering-planned",
+    /// A primary proposes to seal its shards.
+    SealProposed => "resharding/seal-proposed",
+    /// A primary gives up waiting for the other seals.
+    SealAbandoned => "resharding/seal-abandoned",
+    /// A node's copies get the numbers of another layout.
+    CopiesRenumbered => "resharding/copies-renumbered",
+    /// A request finds its keys in several shards when it is sent again.
+    RequestDivided => "resharding/request-divided",
     /// A member has been impaired for the delay.
     MemberStalled => "rebalancer/member-stalled",
     /// A paused rebalancer has moves to make.

@@ -120,6 +120,7 @@
  * @property {"slots" | "ring" | "range" | null} [partitioner]
  * @property {number | null} [split_size_bytes]
  * @property {"auto" | "home" | "spread" | null} [leaders]
+ * @property {number | null} [target_shards]
  * @property {string | null} [acks]
  * @property {string | null} [conflicts]
  * @property {string | null} [consistency]

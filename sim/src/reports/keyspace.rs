@@ -21,8 +21,7 @@ pub(crate) fn replicas(world: &World, keyspace: &KeyspaceInfo, key: Option<&[u8]
         "keyspace {number} `{name}`: {mode}, {} shards, {replicas} replicas",
         shards.len()
     )];
-    let index =
-        usize::from(key.map_or(0, slots::slot)) * shards.len() / usize::from(slots::SLOT_COUNT);
+    let slot = key.map_or(0, slots::slot);
     for (position, host) in world.hosts.iter().enumerate() {
         let name = node_name(position);
         let node = host.node.borrow().upgrade();
@@ -30,7 +29,8 @@ pub(crate) fn replicas(world: &World, keyspace: &KeyspaceInfo, key: Option<&[u8]
             lines.push(format!("{name}  is down or lacks the keyspace"));
             continue;
         };
-        let shard = &info.shards[index];
+        let index = slots::SlotLayout::equal(info.shards.len()).shard_of(slot);
+        let shard = &info.shards[usize::from(index)];
         let epoch = node.map_epoch();
         let mut line = format!(
             "{name}  {} keys; at epoch {epoch}, shard {index} is on {}",

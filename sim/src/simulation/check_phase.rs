@@ -64,6 +64,7 @@ pub(super) async fn finish(world: &Rc<World>) {
         let claim = format!("an operator's command does not succeed within {SERVE_TIMEOUT:?}");
         return world.fail("operator", claim, Vec::new());
     }
+    keyspaces::resharding::check(world).await;
     queues::check(world).await;
     bank::check(world).await;
     if !is_done_within(CONVERGE_TIMEOUT, converge(world)).await {

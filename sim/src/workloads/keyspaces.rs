@@ -39,6 +39,7 @@ pub(crate) mod probe;
 pub(crate) mod rebalancer;
 pub(crate) mod refills;
 pub(crate) mod regions;
+pub(crate) mod resharding;
 pub(crate) mod sequences;
 mod session;
 pub(crate) mod splits;
@@ -84,6 +85,7 @@ pub(crate) struct Shared {
 /// Starts the clients of each workload that the plan enables or the replayed log has entries for.
 pub(crate) fn start_all(world: &World) {
     rebalancer::start(world);
+    resharding::start(world);
     for workload in
         [NamedWorkload::PrimaryReplica, NamedWorkload::PaxosKeyspaces, NamedWorkload::MultiMaster]
     {

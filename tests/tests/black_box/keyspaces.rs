@@ -242,7 +242,7 @@ fn bad_input_gets_a_clear_error_and_changes_nothing(cluster: &Cluster) {
         ("EVENKEEL KEYSPACE CREATE a\r\n+OK REPLICATION local", "invalid keyspace name"),
         ("EVENKEEL KEYSPACE CREATE a REPLICATION local MEMORY-MAX -1", "must not be negative"),
         ("EVENKEEL KEYSPACE CREATE a REPLICATION local EVICTION random", "unknown eviction"),
-        ("EVENKEEL KEYSPACE ALTER shared SHARDS 4", "cannot be changed"),
+        ("EVENKEEL KEYSPACE ALTER default SHARDS 4", "cannot be changed"),
         ("EVENKEEL KEYSPACE ALTER default ORDERED yes", "`keyspaces.default.ordered`"),
         ("EVENKEEL KEYSPACE ALTER default TTL-JITTER-PERCENT 51", "must be 0 to 50"),
         ("EVENKEEL KEYSPACE ALTER cache MEMORY-MAX 9", "too small"),

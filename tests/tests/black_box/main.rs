@@ -82,6 +82,7 @@ mod redis_port;
 mod reference;
 mod refusals;
 mod replicas;
+mod resharding;
 mod resp;
 mod rest;
 mod ring;

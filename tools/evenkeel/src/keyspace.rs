@@ -12,7 +12,7 @@ use evenkeel_runtime::block_on;
 use serde::Serialize;
 
 pub(crate) use self::listing::Keyspace;
-use crate::config::keyspace_settings::{Alterable, Settings, Ttl};
+use crate::config::keyspace_settings::{self, Alterable, Settings, Ttl};
 use crate::connection::replies::Info;
 use crate::connection::{ClientArguments, Connection};
 use crate::failure::{Exit, Failure};
@@ -23,6 +23,7 @@ use crate::memory;
 use crate::output::{Output, print_notice, show, write_table};
 
 mod ranges;
+mod resharding;
 
 const CREATE_HELP: &str = "\
 Examples:
@@ -63,13 +64,17 @@ pub(crate) enum KeyspaceCommand {
         #[command(flatten)]
         target: KeyspaceAdminTarget,
     },
-    /// Change the settings that are given. The mode, number, shards, partitioner, ordered index and
-    /// conflict handling are fixed.
+    /// Change the settings that are given. The mode, number, partitioner, ordered index and conflict
+    /// handling are fixed.
     Alter {
         /// Name or number of the keyspace.
         keyspace: String,
         #[command(flatten)]
         settings: Alterable,
+        /// Number of shards of a primary-replica keyspace, 1 to 256. It splits or merges while it
+        /// serves, and the command waits for that.
+        #[arg(long, value_name = "N", value_parser = keyspace_settings::shards)]
+        shards: Option<u16>,
         /// For `default` and `cache`: return the other settings to each node's configuration.
         #[arg(long)]
         reset: bool,
@@ -154,21 +159,25 @@ async fn execute(command: &KeyspaceCommand) -> Result<(), Failure> {
             databases.retain(|keyspace| database_number(name, &keyspace.name).is_some());
             show(target.output, &databases, &format_list(&databases))
         }
-        KeyspaceCommand::Alter { keyspace, settings, reset, target } => {
-            if *settings == Alterable::default() && !reset {
+        KeyspaceCommand::Alter { keyspace, settings, shards, reset, target } => {
+            if *settings == Alterable::default() && shards.is_none() && !reset {
                 return Err(Failure::new(Exit::Usage, "no setting to change was given").hint(
-                    "Use --replicas, --memory-max, --when-full, --eviction, --default-ttl, \
+                    "Use --replicas, --shards, --memory-max, --when-full, --eviction, --default-ttl, \
                      --ttl-jitter-percent, --acks, --consistency, --leaders or --split-size.",
                 ));
             }
             let (mut connection, keyspaces) = open(target).await?;
             let name = &listing::find(&keyspaces, keyspace)?.name;
-            let settings = Settings { alterable: settings.clone(), ..Settings::default() };
+            let settings =
+                Settings { alterable: settings.clone(), shards: *shards, ..Settings::default() };
             let mut options = settings.arguments();
             if *reset {
                 options.extend(["RESET".to_owned(), "yes".to_owned()]);
             }
             change(&mut connection, "ALTER", name, &options).await?;
+            if shards.is_some() {
+                resharding::wait(&mut connection, name, target.timeout_s).await?;
+            }
             report_change(&mut connection, name, target).await
         }
         KeyspaceCommand::Drop { keyspace, force, target } => {
@@ -321,6 +330,9 @@ fn format_details(Details { keyspace, placement, ranges }: &Details<'_>) -> Stri
             "altered for all nodes, until `keyspace alter --reset`: {}\n",
             keyspace.altered.join(", ")
         ));
+    }
+    if let Some(count) = keyspace.target_shards {
+        text.push_str(&format!("the number of shards is changing to {count}\n"));
     }
     if keyspace.is_cache_on_disk() {
         text.push_str("a cache on disk: evicts its oldest keys when it is full\n");

@@ -29,6 +29,8 @@ pub(crate) struct Keyspace {
     pub replicas: u8,
     pub shards: u16,
     pub shards_with_leader: u16,
+    /// The number of shards that was requested, until the keyspace has it.
+    pub target_shards: Option<u64>,
     /// The budget on each node.
     pub memory_bytes_max: u64,
     /// The keyspace has no budget, and `memory_bytes_max` is the most that it can get.
@@ -54,7 +56,7 @@ pub(crate) struct Keyspace {
 }
 
 /// The nodes of one shard.
-#[derive(Debug, Serialize)]
+#[derive(Debug, PartialEq, Eq, Serialize)]
 pub(crate) struct Placement {
     /// The leader or the primary.
     pub leader: Option<String>,
@@ -222,6 +224,7 @@ pub(crate) fn parse(reply: &Reply) -> Vec<Keyspace> {
         replicas: number(reply, "replicas"),
         shards: number(reply, "shards"),
         shards_with_leader: number(reply, "shards_with_leader"),
+        target_shards: optional_number(reply, "target_shards"),
         memory_bytes_max: number(reply, "memory_max"),
         memory_auto: number::<u8>(reply, "memory_auto") == 1,
         memory_pool_bytes: optional_number(reply, "memory_pool_here"),

@@ -29,6 +29,7 @@ pub use self::ranges::{
 };
 pub use self::rebalancing::Rebalancing;
 use self::redis_port::{RedisState, VERSION_REDIS_PORT};
+pub use self::resharding::Resharding;
 pub use self::when_full::WhenFull;
 use super::slots::SlotLayout;
 use super::{MapError, NAME_SIZE_MAX, NodeInfo, PlacementMap, VOTER_COUNT_MAX};
@@ -48,6 +49,7 @@ mod profile;
 mod ranges;
 mod rebalancing;
 pub mod redis_port;
+mod resharding;
 #[cfg(test)]
 mod tests;
 mod when_full;
@@ -83,6 +85,8 @@ pub const VERSION_PEER_LENGTHS: u32 = 7;
 pub const VERSION_WHOLE_KEYSPACE: u32 = 7;
 /// The cluster version from which a keyspace can have a home; see `Leaders`.
 pub(crate) const VERSION_HOMES: u32 = 7;
+/// The cluster version from which a primary-replica keyspace can get another number of shards.
+pub(crate) const VERSION_RESHARDING: u32 = 7;
 /// The highest cluster version that this release supports.
 pub const VERSION_SUPPORTED: u32 = 7;
 
@@ -198,6 +202,8 @@ pub struct KeyspaceEntry {
     pub split_size: u64,
     /// The shards, in hash slot order unless they are ranges. A local keyspace has none.
     pub shards: Vec<Shard>,
+    /// In a primary-replica keyspace, the changes of the number of shards.
+    pub resharding: Resharding,
 }
 
 /// The placement of one shard of a keyspace in the catalog.
@@ -432,7 +438,7 @@ impl Catalog {
             keyspace.validate(map)?;
         }
 
-        match self.shards().count() {
+        match self.keyspaces.iter().map(KeyspaceEntry::peak_shard_count).sum() {
             count if SHARD_TOTAL_MAX < count => Err(invalid(format!(
                 "the keyspaces would have {count} shards in total, but the maximum is \
                  {SHARD_TOTAL_MAX}: use fewer shards, or drop a keyspace"
@@ -494,6 +500,7 @@ impl KeyspaceEntry {
         {
             return Err(invalid(format!("a keyspace has 1 to {SHARD_COUNT_MAX} shards")));
         }
+        self.validate_resharding(map.catalog.version)?;
         super::check_count("replicas of a shard", self.replicas.into(), VOTER_COUNT_MAX)?;
         self.shards.iter().try_for_each(|shard| shard.validate(self.mode, map))
     }

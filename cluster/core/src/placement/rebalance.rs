@@ -119,7 +119,10 @@ impl Scheduler {
         // primaries, because it leaves their copies in place.
         homes::plan_leaders(&view, &mut step);
         let awaits_member = step.down.iter().any(|it| view.state(*it) == MemberState::Down);
-        if !awaits_member && step.primaries.is_empty() {
+        // The primaries gather the shards of a merge, which a balance would undo.
+        let resharding_count = map.resharding_keyspaces().count();
+        step.pending += resharding_count;
+        if !awaits_member && step.primaries.is_empty() && resharding_count == 0 {
             self.plan_placement(&view, &mut step);
         }
 

@@ -24,10 +24,12 @@ pub(super) struct PrimaryShard {
     /// The transactions across shards that await their outcome.
     prepared_count: i32,
     handover: Handover,
+    /// The map has the shard in `Resharding::sealed`.
+    is_sealed: bool,
     followers: Vec<Follower>,
 }
 
-/// Writes pause during a handover, so that all copies that it lists have the same writes.
+/// Writes pause during a handover or before a seal, so that all copies that the map lists have the same writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Handover {
     None,
@@ -82,6 +84,7 @@ impl PrimaryShard {
             large_write: 0..0,
             prepared_count: 0,
             handover,
+            is_sealed: false,
             followers,
         }
     }
@@ -94,7 +97,7 @@ impl PrimaryShard {
             committed: self.committed,
             has_followers: !self.followers.is_empty(),
             has_large_write: self.committed < self.large_write.end,
-            accepts_writes: self.handover == Handover::None
+            accepts_writes: !self.is_paused()
                 && !self.has_inherited_followers()
                 && self.large_write.end <= self.committed,
         }
@@ -103,6 +106,15 @@ impl PrimaryShard {
     #[inline]
     pub(super) fn has_inherited_followers(&self) -> bool {
         self.followers.iter().any(|follower| follower.progress == Progress::Inherited)
+    }
+
+    #[inline]
+    pub(super) fn is_paused(&self) -> bool {
+        self.handover != Handover::None || self.is_sealed
+    }
+
+    pub(super) fn set_sealed(&mut self, is_sealed: bool) {
+        self.is_sealed = is_sealed;
     }
 
     pub(super) fn handover(&self) -> Handover {
@@ -130,6 +142,10 @@ impl PrimaryShard {
 
     pub(super) fn followers(&self) -> impl Iterator<Item = ReplicaId> {
         self.followers.iter().map(|follower| follower.node)
+    }
+
+    pub(super) fn listed_followers(&self) -> impl Iterator<Item = &Follower> {
+        self.followers.iter().filter(|follower| follower.is_listed)
     }
 
     pub(super) fn followers_mut(&mut self) -> &mut [Follower] {

@@ -37,6 +37,10 @@ impl Review {
         self.awaits_acks
     }
 
+    pub(super) fn await_acks(&mut self) {
+        self.awaits_acks = true;
+    }
+
     pub(super) fn on_proposal_ended(&mut self, epoch: Option<u64>, retry_at: Micros) {
         (self.is_proposing, self.is_settled) = (false, false);
         match epoch {
@@ -80,15 +84,21 @@ impl Replicator {
         }
 
         let awaits_fences = is_hub && self.map.is_changing_voters();
+        let is_resharding = self.map.resharding_keyspaces().next().is_some();
         self.review.is_settled = changes.is_empty()
             && refilling.is_empty()
             && !self.review.awaits_acks
-            && !awaits_fences;
+            && !awaits_fences
+            && !is_resharding;
 
         let change = if !changes.is_empty() {
             Change::SetPrimaries(changes)
         } else if awaits_fences && self.map.epoch() <= self.leases.fenced_epoch() {
             Change::FinishVoterChange
+        } else if !self.review.awaits_acks
+            && let Some(change) = self.plan_resharding(now)
+        {
+            change
         } else {
             return;
         };

@@ -18,7 +18,9 @@ impl Replicator {
         if map.epoch() <= self.map.epoch() {
             return;
         }
-        self.map = map.clone();
+        let previous = core::mem::replace(&mut self.map, map.clone());
+        self.follow_resharding(&previous, now, effects);
+
         let me = self.me;
 
         self.primaries.retain(|id, shard| {
@@ -35,8 +37,11 @@ impl Replicator {
             stays
         });
 
-        for (id, _, shard) in map.catalog().shards() {
+        for (id, entry, shard) in map.catalog().shards() {
             self.adopt_shard(id, shard, effects);
+            if let Some(state) = self.primaries.get_mut(&id) {
+                state.set_sealed(entry.resharding.sealed.contains(&id.shard));
+            }
         }
         self.copies.retain(|id, _| map.catalog().shard(*id).is_some());
         self.retain_restored();

@@ -9,9 +9,11 @@
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
+use super::resharding::renumber;
 use super::{Effect, Process, Replicator};
 use crate::consensus::Micros;
-use crate::placement::catalog::{Primary, ShardId};
+use crate::placement::catalog::{KeyspaceEntry, KeyspaceId, Primary, ShardId};
+use crate::placement::slots::SlotLayout;
 use crate::planted::PlantedBug;
 use crate::probes::Probe;
 
@@ -22,8 +24,18 @@ pub struct SavedCopies {
     pub run_id: u64,
     /// The primary and the epoch of each copy.
     pub copies: BTreeMap<ShardId, (Process, u64)>,
+    /// The number of shards of each keyspace at that time. Release 0.5.0 saves none, and cannot change them.
+    pub shard_counts: BTreeMap<KeyspaceId, u16>,
     /// Some keys are missing, so another node's copy is preferable.
     pub is_partial: bool,
+}
+
+impl SavedCopies {
+    /// Returns the layout by which the copies of a keyspace are numbered.
+    pub fn layout_of(&self, entry: &KeyspaceEntry) -> SlotLayout {
+        let count = self.shard_counts.get(&entry.id);
+        count.map_or_else(|| entry.layout(), |count| SlotLayout::equal((*count).into()))
+    }
 }
 
 #[derive(Debug, Default)]
@@ -51,6 +63,13 @@ impl Restored {
         self.shards.is_empty()
     }
 
+    /// Counts each shard of `entry` as restored that has a slot of a restored shard of `old`.
+    pub(super) fn renumber(&mut self, old: &SlotLayout, entry: &KeyspaceEntry) {
+        let former = Vec::from_iter(self.shards.extract_if(.., |id| id.keyspace == entry.id));
+        let shards = former.iter().flat_map(|id| entry.layout().shards_of(old.slots_of(id.shard)));
+        self.shards.extend(shards.map(|shard| ShardId { keyspace: entry.id, shard }));
+    }
+
     pub(super) fn lacks_keys(&self) -> bool {
         self.is_partial && !self.shards.is_empty()
     }
@@ -66,8 +85,10 @@ impl Replicator {
         let is_listed = |it: &Primary| it.node == self.me.node || it.in_sync.contains(self.me.node);
         let others =
             self.copies.iter().filter(|(id, _)| self.primary_of(**id).is_some_and(is_listed));
+        let keyspaces = self.map.catalog().keyspaces().iter();
         SavedCopies {
             run_id: self.me.run_id,
+            shard_counts: keyspaces.map(|entry| (entry.id, entry.layout().shard_count())).collect(),
             copies: own.chain(others.map(|(id, copy)| (*id, *copy))).collect(),
             is_partial: self.restored.lacks_keys(),
         }
@@ -91,10 +112,15 @@ impl Replicator {
 
     /// Keeps the restored copies that count in the confirmed map, and discards the others.
     pub(super) fn judge_restored_copies(&mut self, effects: &mut Vec<Effect>) {
-        let Some(SavedCopies { run_id, copies, is_partial }) = self.restored.pending.take() else {
-            return;
-        };
-        (self.restored.run_id, self.restored.is_partial) = (run_id, is_partial);
+        let Some(saved) = self.restored.pending.take() else { return };
+        self.restored.run_id = saved.run_id;
+        self.restored.is_partial = saved.is_partial;
+
+        let mut copies = BTreeMap::new();
+        for entry in self.map.catalog().keyspaces() {
+            copies.extend(renumber(&saved.copies, &saved.layout_of(entry), entry, effects));
+        }
+
         for (id, copy) in copies {
             let Some(primary) = self.primary_of(id) else { continue };
             if self.counts_restored_copy(primary, copy) {

@@ -56,6 +56,8 @@ const MODE_HINTS = {
 const EVICTION_HINT =
   "What leaves memory when it is full. In a cache, volatile-* spares the keys without a TTL.";
 const WHEN_FULL_HINT = "Refuse writes, or evict the oldest keys, which makes it a cache on disk.";
+const SHARDS_HINT = "Only primary-replica can change it later. With ring, the default is 128.";
+const RESHARDING_HINT = "Splits or merges while it serves. Fewer shards may use fewer nodes' memory.";
 const EVICTING = ["s3-fifo", "lru", "lfu", "fifo", "auto"];
 const VOLATILE_POLICIES = [...EVICTING, "ttl"].map((policy) => `volatile-${policy}`);
 const IN_MEMORY = ["primary-replica", "local"];
@@ -134,8 +136,9 @@ export async function createKeyspace() {
 /** @param {Keyspace} keyspace */
 export async function alterKeyspace(keyspace) {
   const { name, replication, partitioner } = keyspace;
+  const wanted = { ...keyspace, shards: keyspace.target_shards ?? keyspace.shards };
   const eviction = evictionFields(replication, keyspace);
-  const shown = settings(select([]), eviction, keyspace)
+  const shown = settings(select([]), eviction, wanted)
     .filter((it) => !it.isFixed && applies(it, replication, partitioner ?? ""))
     .filter((it) => !(keyspace.built_in && it.name === "replicas"));
   const content = [
@@ -144,7 +147,7 @@ export async function alterKeyspace(keyspace) {
       { class: "muted" },
       keyspace.built_in
         ? "A setting that you change here overrides the configuration of every node."
-        : "The replication mode and the partitioning are fixed.",
+        : "The replication mode and the partitioner are fixed.",
     ),
     h(
       "div",
@@ -155,7 +158,7 @@ export async function alterKeyspace(keyspace) {
   ];
   const submit = async () => {
     /** @type {Record<string, unknown>} */
-    const previous = { ...keyspace, ...(keyspace.memory_auto && { memory_max_bytes: 0 }) };
+    const previous = { ...wanted, ...(keyspace.memory_auto && { memory_max_bytes: 0 }) };
     const json = valuesOf(shown.filter((setting) => setting.read() !== previous[setting.name]));
     if (Object.keys(json).length > 0) await request("PATCH", path`/keyspaces/${name}`, { json });
   };
@@ -270,9 +273,9 @@ function settings(partitioner, eviction, keyspace) {
       isFixed: true,
     },
     {
-      ...number("shards", "Shards", 256, "Fixed at creation. With ring, the default is 128."),
+      ...number("shards", "Shards", 256, keyspace ? RESHARDING_HINT : SHARDS_HINT),
       partitioners: HASH_PARTITIONERS,
-      isFixed: true,
+      isFixed: keyspace?.replication !== "primary-replica",
     },
     ...rangeSettings(keyspace),
     {

@@ -157,7 +157,7 @@ function replicationCell({ replication, acks, conflicts, consistency }) {
 }
 
 /** @param {Keyspace} keyspace */
-function shardsCell({ name, shards, partitioner }) {
+function shardsCell({ name, shards, target_shards: target, partitioner }) {
   if (shards === 0) return NONE;
   const attributes = {
     href: link("nodes", { keyspace: name }),
@@ -165,6 +165,8 @@ function shardsCell({ name, shards, partitioner }) {
   };
   return [
     allows("monitor") ? h("a", attributes, integer(shards)) : integer(shards),
-    h("div", { class: "muted detail", title: "Partitioner" }, partitioner),
+    target
+      ? h("div", { class: "muted detail" }, `changing to ${target}`)
+      : h("div", { class: "muted detail", title: "Partitioner" }, partitioner),
   ];
 }

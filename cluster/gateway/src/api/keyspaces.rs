@@ -32,6 +32,8 @@ pub(crate) struct Keyspace {
     pub(crate) replicas: u8,
     /// The number of shards. A local keyspace has none.
     pub(crate) shards: usize,
+    /// The number of shards that was requested, until the keyspace has it.
+    pub(crate) target_shards: Option<u16>,
     /// The memory budget on each node.
     pub(crate) memory_max_bytes: u64,
     /// True if the keyspace has no budget of its own. `memory_max_bytes` is then the most that it can get.
@@ -85,7 +87,7 @@ pub(crate) struct KeyspaceSettings {
     /// The number of copies of each shard.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) replicas: Option<u8>,
-    /// The number of shards. Fixed at creation.
+    /// The number of shards. Only a primary-replica keyspace can change it, and does so after the update.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) shards: Option<u16>,
     /// The memory budget on each node, or 0 to share the node's memory with other keyspaces.
@@ -299,6 +301,7 @@ fn describe(info: &KeyspaceInfo) -> Keyspace {
         replication: info.mode.name(),
         replicas: info.replicas,
         shards: info.shards.len(),
+        target_shards: info.shard_count_target,
         memory_max_bytes: info.status.bytes_max,
         memory_auto: !info.has_budget,
         eviction: info.status.eviction,

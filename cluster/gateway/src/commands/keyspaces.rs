@@ -33,6 +33,7 @@ const USAGE: &[&str] = &[
     "ALTER <name> <option> <value> [<option> <value> ...]",
     "    Changes REPLICAS, MEMORY-MAX, EVICTION, DEFAULT-TTL-MS, TTL-JITTER-PERCENT, ACKS, CONSISTENCY,",
     "    WHEN-FULL, LEADERS or SPLIT-SIZE. With RESET yes, default or cache returns to the configuration.",
+    "    SHARDS begins to split or merge a primary-replica keyspace.",
     "DROP <name>",
     "    Deletes a keyspace with all of its keys.",
     "RANGES <name>",
@@ -385,6 +386,10 @@ fn fields(keyspace: &KeyspaceInfo, placement: Option<Reply>) -> Vec<(Reply, Repl
             ("memory_pool_here", keyspace.pool_bytes.map_or(Reply::Null, number)),
             ("when_full", keyspace.when_full.map_or(Reply::Null, |it| Reply::bulk(it.name()))),
             ("leaders", keyspace.leaders.map_or(Reply::Null, |it| Reply::bulk(it.name()))),
+            (
+                "target_shards",
+                keyspace.shard_count_target.map_or(Reply::Null, |count| number(count.into())),
+            ),
         ])
         .map(|(name, value)| (Reply::text(name), value))
         .collect()

@@ -127,6 +127,8 @@ pub struct KeyspaceInfo {
     pub split_size: Option<u64>,
     /// The shards, by number. A local keyspace has none.
     pub shards: Vec<KeyspaceShard>,
+    /// The number of shards that was requested, until the keyspace has it.
+    pub shard_count_target: Option<u16>,
     /// The memory budget, the eviction policy, and the keys and counters of this node.
     pub status: KeyspaceStatus,
 }
@@ -190,6 +192,7 @@ impl KeyspaceInfo {
             leaders: Leaders::applies_to(mode).then_some(Leaders::Auto),
             split_size: None,
             shards: Vec::new(),
+            shard_count_target: None,
             status,
         }
     }

@@ -7,13 +7,14 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
-use evenkeel_core::placement::catalog::VERSION_WHOLE_KEYSPACE;
+use evenkeel_core::placement::catalog::{KeyspaceId, VERSION_WHOLE_KEYSPACE};
 use evenkeel_wire::reply::Reply;
 
 use super::call::ShardWork;
 use super::dispatch::Dispatcher;
 use super::keyspace::Keyspace;
 use super::parts::merge;
+use super::replies::resharded;
 use crate::api::Execution;
 use crate::cache::no_key_range_error;
 use crate::command::scan::Place;
@@ -28,7 +29,7 @@ use crate::request::split::to_completion;
 impl Dispatcher {
     pub(super) fn execute_on_all_keys(
         self: &Rc<Self>,
-        keyspace: Rc<Keyspace>,
+        id: KeyspaceId,
         owned: OwnedInvocation,
         order: &PipelineOrder,
     ) -> Execution {
@@ -36,18 +37,17 @@ impl Dispatcher {
         let caller = Caller::new(order).queued();
         let entry = order.enter(Kind::Exclusive, Slots::None);
         let run = async move {
-            match owned.borrowed().over_all_keys() {
-                Some(AllKeys::FlushDb | AllKeys::FlushAll) => this.flush(&keyspace, &caller).await,
-                Some(AllKeys::KeyRange(_)) => no_key_range_error(keyspace.cache().name()),
-                _ => {
-                    all_keys::read(
-                        &Reader { this: &this, keyspace: &keyspace, caller },
-                        &owned,
-                        &this.host.context,
-                    )
-                    .await
-                }
+            if let Some(AllKeys::FlushDb | AllKeys::FlushAll) = owned.borrowed().over_all_keys() {
+                return this.flush(id, &caller).await;
             }
+            let read = async |keyspace: &Keyspace| {
+                if let Some(AllKeys::KeyRange(_)) = owned.borrowed().over_all_keys() {
+                    return no_key_range_error(keyspace.cache().name());
+                }
+                let reader = Reader { this: &this, keyspace, caller: caller.clone() };
+                all_keys::read(&reader, &owned, &this.host.context).await
+            };
+            this.run_in_one_layout(id, read).await
         };
         Execution::Pending(Box::pin(async move {
             let Some(_permit) = entry.permit().await else { return stopping_error() };
@@ -56,7 +56,12 @@ impl Dispatcher {
     }
 
     /// Deletes all keys of a keyspace. The future must not be dropped.
-    pub(super) async fn flush(self: &Rc<Self>, keyspace: &Keyspace, caller: &Caller) -> Reply {
+    pub(super) async fn flush(self: &Rc<Self>, id: KeyspaceId, caller: &Caller) -> Reply {
+        let flush = async |keyspace: &Keyspace| self.flush_atomically(keyspace, caller).await;
+        self.run_in_one_layout(id, flush).await
+    }
+
+    async fn flush_atomically(self: &Rc<Self>, keyspace: &Keyspace, caller: &Caller) -> Reply {
         if keyspace.shard_count() == 1 || !self.host.context.has_version(VERSION_WHOLE_KEYSPACE) {
             return self.flush_shards(keyspace, caller).await;
         }
@@ -66,15 +71,16 @@ impl Dispatcher {
             has_begun.set(true);
             self.flush_shards(keyspace, caller).await
         };
-        match self.coordinator.with_all_keys_locked(keyspace.shard(0).keyspace, caller, work).await
-        {
+        match self.coordinator.with_all_keys_locked(keyspace.id(), caller, work).await {
             Err(error) if has_begun.get() => merge(&Plan::AllOk, vec![error, Reply::OK], true),
             Ok(reply) | Err(reply) => reply,
         }
     }
 
     async fn flush_shards(self: &Rc<Self>, keyspace: &Keyspace, caller: &Caller) -> Reply {
-        let flush = |shard| ShardWork::on_all_keys(shard, OwnedInvocation::of(&[b"FLUSHDB"]));
+        let flush = |shard| {
+            ShardWork::on_all_keys(keyspace.target(shard), OwnedInvocation::of(&[b"FLUSHDB"]))
+        };
         let calls = keyspace.shards().map(flush).collect();
         keyspace
             .shards()
@@ -100,7 +106,7 @@ impl ShardReader for Reader<'_> {
         if !may_lock || !caller.order.needs_pause() {
             return read().await;
         }
-        let id = keyspace.shard(0).keyspace;
+        let id = keyspace.id();
         this.coordinator
             .with_all_keys_locked(id, caller, async |_| read().await)
             .await
@@ -118,6 +124,10 @@ impl ShardReader for Reader<'_> {
     async fn read(&self, shard: u16, command: &OwnedInvocation) -> Option<Reply> {
         let Reader { this, caller, .. } = self;
         let shard = self.keyspace.shard(shard);
+        if this.host.has_resharded(self.keyspace) {
+            return Some(resharded());
+        }
+
         // Every node reports a shard without a running primary, because otherwise none might.
         if this.calls.redirects()
             && !caller.order.never_redirects()
@@ -125,7 +135,7 @@ impl ShardReader for Reader<'_> {
         {
             return None;
         }
-        let call = ShardWork::on_all_keys(shard, command.clone());
+        let call = ShardWork::on_all_keys(self.keyspace.target(shard), command.clone());
         Some(this.call(call, caller.clone(), None).await)
     }
 }

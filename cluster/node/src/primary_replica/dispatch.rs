@@ -10,20 +10,21 @@ use evenkeel_core::placement::catalog::{KeyspaceId, ShardId};
 use evenkeel_wire::reply::Reply;
 
 use super::across_shards::CacheCoordinator;
-use super::call::{PrimaryCall, ShardCalls, ShardWork, SlicedCommand, dropped};
+use super::call::{PrimaryCall, ShardCalls, ShardWork, dropped};
 use super::forward::{PrimaryRoute, RemotePrimaries};
 use super::host::Host;
 use super::keyspace::Keyspace;
 use super::parts::merge;
 use super::primary::Executor;
 use super::replies::Executed;
+use super::sliced::SlicedCommand;
 use super::uncommitted::Recipient;
 use super::value_sizes::expect_values;
 use super::work::Work;
 use crate::api::{Execution, Started, Ticket};
 use crate::command::scatter::Plan;
 use crate::command::{Invocation, OwnedInvocation};
-use crate::context::{group_of, now};
+use crate::context::{Deadline, group_of, now};
 use crate::evaluation::STRING_SIZE_MAX;
 use crate::protocol_events::Subject;
 use crate::request::pipeline::{Caller, Entry, Kind, Permit, PipelineOrder, Slots};
@@ -51,7 +52,7 @@ impl Dispatcher {
     ) -> Started {
         let Some(keyspace) = self.host.keyspace(id) else { return Started::Done(dropped()) };
         if command.over_all_keys().is_some() {
-            return self.execute_on_all_keys(keyspace, command.into_owned(), order).into();
+            return self.execute_on_all_keys(id, command.into_owned(), order).into();
         }
         if command.is_write() {
             if let Some(error) = command.check_string_size(STRING_SIZE_MAX) {
@@ -108,8 +109,8 @@ impl Dispatcher {
         let read = (is_repeatable && self.coordinates()).then(|| command.into_owned());
         let work_of = if read.is_some() { Work::ReadWithAge } else { Work::Command };
         let calls = Vec::from_iter(parts.into_iter().map(|(shard, part)| {
-            let shard = keyspace.shard(shard as u16);
-            ShardWork { shard, work: work_of(part), is_repeatable, slot: None }
+            let target = keyspace.target(keyspace.shard(shard as u16));
+            ShardWork { target, work: work_of(part), is_repeatable, slot: None }
         }));
         let this = Rc::clone(self);
         let caller = Caller::new(order).queued();
@@ -149,8 +150,13 @@ impl Dispatcher {
             }
             (entry, _) => {
                 let work = Work::Command(command.into_owned());
-                let work =
-                    ShardWork { shard, work, is_repeatable: !command.is_write(), slot: Some(slot) };
+                let target = keyspace.target(shard);
+                let work = ShardWork {
+                    target,
+                    work,
+                    is_repeatable: !command.is_write(),
+                    slot: Some(slot),
+                };
                 self.start(work, entry, order).into()
             }
         }
@@ -197,7 +203,7 @@ impl Dispatcher {
 
     #[inline]
     fn forward(
-        &self,
+        self: &Rc<Self>,
         route: PrimaryRoute,
         command: &Invocation<'_>,
         permit: Permit,
@@ -205,12 +211,11 @@ impl Dispatcher {
     ) -> Ticket {
         let (ticket, responder) = order.add_to_slice(Some(command.arguments));
         let command = SlicedCommand {
-            calls: Rc::downgrade(&self.calls),
+            dispatcher: Rc::downgrade(self),
             responder,
             order: order.clone(),
             permit,
             is_write: command.is_write(),
-            map_epoch: self.host.map_epoch.get(),
             deadline: self.host.context.timeouts().start_at(self.remote.round_time().0, None),
         };
         self.remote.send_sliced(route, command);
@@ -225,7 +230,25 @@ impl Dispatcher {
         permit: Option<Permit>,
     ) -> impl Future<Output = Reply> + use<> {
         let deadline = caller.deadline(&self.host.context);
-        PrimaryCall::new(&self.calls, work, Some(caller.order), permit).run(deadline)
+        let call = PrimaryCall::new(&self.calls, work, Some(caller.order), permit);
+        Rc::clone(self).run_call(call, deadline)
+    }
+
+    #[expect(
+        clippy::manual_async_fn,
+        reason = "an async fn would store `call` twice in its future, as argument and as local"
+    )]
+    pub(super) fn run_call(
+        self: Rc<Self>,
+        mut call: PrimaryCall,
+        deadline: Deadline,
+    ) -> impl Future<Output = Reply> {
+        async move {
+            match call.run_in_shard(&deadline).await {
+                Some(reply) => reply,
+                None => Box::pin(self.run_divided(call)).await,
+            }
+        }
     }
 
     pub(super) fn start(

@@ -67,13 +67,11 @@ impl FlushAll {
             );
         };
 
-        let keyspaces: Vec<_> = self.host.keyspaces.borrow().values().cloned().collect();
-        for keyspace in keyspaces {
-            let id = keyspace.shard(0).keyspace;
+        let ids = Vec::from_iter(self.host.keyspaces.borrow().keys().copied());
+        for id in ids {
             let dispatcher = Rc::clone(&self.dispatcher);
             let caller = Caller::new(order);
-            let reply =
-                to_completion(async move { dispatcher.flush(&keyspace, &caller).await }).await;
+            let reply = to_completion(async move { dispatcher.flush(id, &caller).await }).await;
             if reply.is_error() && self.host.keyspace(id).is_some() {
                 return reply;
             }

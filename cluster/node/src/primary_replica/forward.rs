@@ -16,10 +16,10 @@ use evenkeel_wire::peer::primary_replica::{EncodedWork, FrameBuilder, Response, 
 use evenkeel_wire::reply::Reply;
 use tokio::sync::oneshot;
 
-use super::call::SlicedCommand;
 use super::host::Host;
 use super::outbox::{FRAME_BYTES, find_or_push, send_frame};
 use super::replies::IN_DOUBT;
+use super::sliced::SlicedCommand;
 use crate::context::{Deadline, now, shard_of};
 use crate::encoding;
 use crate::request::pipeline::{ReadTarget, SlicedRead};
@@ -59,7 +59,7 @@ pub(super) enum Forwarded {
 /// The attempt at a write whose outcome is unknown. While this exists, the primaries keep the receipt.
 pub(super) struct Doubt {
     pub(super) id: u64,
-    /// The shard's epoch that the attempt named.
+    /// The epoch of the map by which the attempt was routed.
     pub(super) epoch: u64,
     all: Rc<RefCell<BTreeSet<u64>>>,
 }
@@ -88,6 +88,8 @@ impl Forwarded {
 pub(super) struct PrimaryRoute {
     pub(super) shard: ShardId,
     pub(super) epoch: u64,
+    /// The epoch of the map that has this route.
+    pub(super) map_epoch: u64,
     pub(super) primary: Process,
 }
 
@@ -259,7 +261,7 @@ impl RemotePrimaries {
             let is_reply = !matches!(reply.first(), None | Some(b'-' | b'?'));
             match sent.recipient {
                 Recipient::Command(route, command) if is_reply => {
-                    command.record_write(&self.host, route.shard);
+                    command.record_write(&self.host, &route);
                     command.responder.answer_encoded(reply);
                 }
                 Recipient::Read(_, read) if is_reply => read.answer_encoded(reply, now_us),
@@ -289,7 +291,7 @@ impl RemotePrimaries {
         let is_awaited = |sent: &mut Sent| {
             let (node, may_answer) = match sent.recipient {
                 Recipient::Task(route, _) | Recipient::Command(route, _) => {
-                    let PrimaryRoute { shard, epoch, primary } = route;
+                    let PrimaryRoute { shard, epoch, primary, .. } = route;
                     let is_current =
                         core.primary_of(shard).is_some_and(|it: &Primary| it.epoch == epoch);
                     if !is_current && core.is_indirect(primary.node) {
@@ -329,7 +331,7 @@ impl RemotePrimaries {
         match (sent.recipient, result) {
             (Recipient::Task(_, sender), Some(result)) => drop(sender.send(result)),
             (Recipient::Task(..), None) => (),
-            (Recipient::Command(route, command), result) => command.finish(route.shard, result),
+            (Recipient::Command(route, command), result) => command.finish(&route, result),
             (Recipient::Read(_, read), _) => self.router.repeat_reads(read),
         }
     }
@@ -341,7 +343,7 @@ impl RemotePrimaries {
         };
         sent.leaves_receipt.then(|| {
             self.doubts.borrow_mut().insert(id);
-            Forwarded::InDoubt(Doubt { id, epoch: route.epoch, all: Rc::clone(&self.doubts) })
+            Forwarded::InDoubt(Doubt { id, epoch: route.map_epoch, all: Rc::clone(&self.doubts) })
         })
     }
 

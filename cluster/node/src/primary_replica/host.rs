@@ -156,7 +156,9 @@ impl Host {
 
     /// See `Node::cached_items`.
     pub(crate) fn items(&self, id: ShardId) -> Option<BTreeMap<Vec<u8>, (u64, u64)>> {
-        self.holder(id).and(self.keyspaces.borrow().get(&id.keyspace)).map(|it| it.items(id.shard))
+        let layout_epoch = self.placement.map().catalog().get(id.keyspace)?.resharding.layout_epoch;
+        let keyspace = self.holder(id).and(self.keyspaces.borrow().get(&id.keyspace).cloned())?;
+        (keyspace.layout_epoch() == layout_epoch).then(|| keyspace.items(id.shard))
     }
 
     /// Returns whether this process is a shard's primary or an in-sync replica.
@@ -192,6 +194,12 @@ impl Host {
         self.keyspaces.borrow().get(&id).cloned()
     }
 
+    /// Returns whether a keyspace has got another number of shards, so that this object is no longer in use.
+    pub(super) fn has_resharded(&self, keyspace: &Keyspace) -> bool {
+        self.keyspace(keyspace.id())
+            .is_some_and(|new| new.layout_epoch() != keyspace.layout_epoch())
+    }
+
     /// Prefetches the keys of a frame, each given with its keyspace id. Only one keyspace is
     /// covered, and a single key gains nothing.
     pub(super) fn prefetch<'a>(&self, keys: impl Iterator<Item = (u16, &'a [u8])> + Clone) {
@@ -213,6 +221,7 @@ impl Host {
         self.is_reachable(primary, now).then_some(PrimaryRoute {
             shard,
             epoch: entry.epoch,
+            map_epoch: self.map_epoch.get(),
             primary,
         })
     }
@@ -316,23 +325,35 @@ impl Host {
     #[cold]
     fn apply_map(&self) {
         let map = self.placement.map();
+        let is_outdated = |keyspace: &Keyspace| {
+            let entry = map.catalog().get(keyspace.id());
+            entry.is_none_or(|entry| entry.resharding.layout_epoch != keyspace.layout_epoch())
+        };
+        // The epoch of a batch tells by which layout its entries are numbered.
+        let has_new_layout = |keyspace: &Rc<Keyspace>| {
+            map.catalog().get(keyspace.id()).is_some() && is_outdated(keyspace)
+        };
+        if self.keyspaces.borrow().values().any(has_new_layout) {
+            self.end_round();
+        }
+
         self.map_epoch.set(map.epoch());
         self.stores.refresh();
         let mut keyspaces = self.keyspaces.borrow_mut();
-        let dropped =
-            Vec::from_iter(keyspaces.extract_if(.., |id, _| map.catalog().get(*id).is_none()));
+        let ended =
+            BTreeMap::from_iter(keyspaces.extract_if(.., |_, keyspace| is_outdated(keyspace)));
         for entry in map.catalog().keyspaces().iter().filter(|it| it.mode == Mode::PrimaryReplica) {
             let store = || self.stores.get(entry.id).expect("every in-memory keyspace has a store");
-            keyspaces.entry(entry.id).or_insert_with(|| Keyspace::new(entry, store())).alter(
-                entry,
-                map.epoch(),
-                self.me.node,
-            );
+            let open = || match ended.get(&entry.id) {
+                Some(former) => former.resharded(entry),
+                None => Keyspace::new(entry, store()),
+            };
+            keyspaces.entry(entry.id).or_insert_with(open).alter(entry, map.epoch(), self.me.node);
         }
         drop(keyspaces);
         self.step(Input::Map(&map));
         self.adopt_histories();
-        for (_, keyspace) in dropped {
+        for keyspace in ended.into_values() {
             self.end_waiting(&keyspace, |_| true);
             *keyspace.participations() = Default::default();
             *keyspace.intents() = Default::default();
@@ -341,6 +362,7 @@ impl Host {
             let round = self.core.borrow().acknowledged(node.replica);
             self.outbox.borrow_mut().acknowledge(node.replica, round);
         }
+        self.step(Input::MapAdopted);
         self.wakeup.wake();
     }
 
@@ -398,8 +420,13 @@ impl Host {
         }
     }
 
-    /// Returns whether a proposal moves a shard in which this node has prepared keys to another node.
+    /// Returns whether a proposal seals a shard in which this node has prepared keys, or moves it to another node.
     fn hands_over_prepared_keys(&self, command: &CatalogCommand) -> bool {
+        if let Change::Seal(id, shards) = &command.change {
+            let keyspace = &self.keyspaces.borrow()[id];
+            return shards.iter().any(|shard| keyspace.prepared_key_count(*shard) != 0);
+        }
+
         let Change::SetPrimaries(changes) = &command.change else { return false };
         let keyspaces = self.keyspaces.borrow();
         changes.iter().filter(|(_, new)| new.node != self.me.node).any(|(id, _)| {

@@ -1,4 +1,6 @@
 //! This node's part of one primary-replica keyspace: a store for all shards that it holds.
+//!
+//! **Invariant.** A `Keyspace` has one layout. Another number of shards replaces it, and only the store stays.
 
 use std::cell::{Cell, RefCell, RefMut};
 use std::collections::BTreeMap;
@@ -30,6 +32,8 @@ const REPAIR_PARTS: u64 = 4;
 pub(super) struct Keyspace {
     id: KeyspaceId,
     layout: SlotLayout,
+    /// See `Resharding::layout_epoch`.
+    layout_epoch: u64,
     is_sync: Cell<bool>,
     is_replicated: Cell<bool>,
     /// The map epoch at which `acks async` last ended, or 0.
@@ -47,6 +51,16 @@ pub(super) struct Keyspace {
     terms: Box<[Cell<Term>]>,
 }
 
+/// The shard that a request is for, in a form that outlasts a change of the layout.
+#[derive(Clone, Copy)]
+pub(super) struct Target {
+    pub(super) shard: ShardId,
+    /// The epoch of a map in which the shard has that number.
+    pub(super) map_epoch: u64,
+    /// One of its hash slots.
+    pub(super) slot: u16,
+}
+
 /// What this node has seen of a shard's primaries.
 #[derive(Clone, Copy, Default)]
 struct Term {
@@ -59,6 +73,18 @@ struct Term {
     history_start: Option<u64>,
 }
 
+impl Term {
+    fn merge(self, other: Term) -> Term {
+        let history_starts = self.history_start.zip(other.history_start);
+        Term {
+            epoch: self.epoch.max(other.epoch),
+            last_loss: self.last_loss.max(other.last_loss),
+            is_local: self.is_local && other.is_local,
+            history_start: history_starts.map(|(one, other)| one.max(other)),
+        }
+    }
+}
+
 impl Keyspace {
     pub(super) fn new(entry: &KeyspaceEntry, cache: Rc<LocalCache>) -> Rc<Keyspace> {
         let id = entry.id;
@@ -67,6 +93,7 @@ impl Keyspace {
         Rc::new(Keyspace {
             id,
             layout: entry.layout(),
+            layout_epoch: entry.resharding.layout_epoch,
             is_sync: Cell::new(entry.acks == Acks::Sync),
             is_replicated: Cell::default(),
             async_until: Cell::new(0),
@@ -81,6 +108,30 @@ impl Keyspace {
             cache,
             terms,
         })
+    }
+
+    /// Returns the successor of this keyspace in the layout of `entry`. `alter` must follow.
+    ///
+    /// It needs no intents or decisions: no shard had a prepared transaction when the layout changed.
+    pub(super) fn resharded(&self, entry: &KeyspaceEntry) -> Rc<Keyspace> {
+        for shard in 0..self.shard_count() {
+            self.incoming().abandon(&mut self.cache.store_mut(), shard);
+        }
+
+        let new = Keyspace::new(entry, Rc::clone(&self.cache));
+        new.is_sync.set(self.is_sync());
+        new.async_until.set(self.async_until.get());
+
+        for (shard, term) in (0..).zip(&new.terms) {
+            let sources = self.layout.shards_of(new.slots_of(shard));
+            let terms = sources.clone().map(|source| self.terms[usize::from(source)].get());
+            term.set(terms.reduce(Term::merge).expect("each slot had a shard"));
+
+            for source in sources.filter(|_| !PlantedBug::ReceiptsNotResharded.is_planted()) {
+                new.receipts().inherit(shard, &self.receipts(), source);
+            }
+        }
+        new
     }
 
     pub(super) fn alter(&self, entry: &KeyspaceEntry, map_epoch: u64, me: ReplicaId) {
@@ -221,6 +272,19 @@ impl Keyspace {
 
     pub(super) fn shard(&self, shard: u16) -> ShardId {
         ShardId { keyspace: self.id, shard }
+    }
+
+    pub(super) fn target(&self, shard: ShardId) -> Target {
+        Target { shard, map_epoch: self.layout_epoch, slot: self.slots_of(shard.shard).start }
+    }
+
+    #[inline]
+    pub(super) fn layout_epoch(&self) -> u64 {
+        self.layout_epoch
+    }
+
+    pub(super) fn id(&self) -> KeyspaceId {
+        self.id
     }
 
     pub(super) fn shard_count(&self) -> u16 {

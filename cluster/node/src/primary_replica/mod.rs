@@ -8,7 +8,7 @@
 //! | `PrimaryReplica` | `driver`, `replica`, `messages` | background tasks and peer frames; applying batches |
 //! | `FlushAll` | `flush_all` | `FLUSHALL` of the in-memory keyspaces of all nodes |
 //! | `Proposer` | `proposals` | changes of the placement map |
-//! | `Dispatcher` | `dispatch`, `parts`, `all_keys`, `transaction`, `wait` | the commands of this node's clients |
+//! | `Dispatcher` | `dispatch`, `parts`, `all_keys`, `transaction`, `wait`, `sliced`, `resharded` | the commands of this node's clients |
 //! | `CacheCoordinator` | `across_shards` | their transactions across shards |
 //! | `ShardCalls` | `call` | the attempts of one request |
 //! | `RemotePrimaries` | `forward` | requests to other nodes |
@@ -67,7 +67,9 @@ mod receipts;
 mod refill;
 mod replica;
 mod replies;
+mod resharded;
 mod serve;
+mod sliced;
 mod stream;
 mod table_copies;
 mod transaction;

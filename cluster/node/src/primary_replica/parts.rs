@@ -9,7 +9,7 @@ use evenkeel_wire::reply::Reply;
 
 use super::call::ShardWork;
 use super::dispatch::Dispatcher;
-use super::replies::unanswered;
+use super::replies::{resharded, unanswered};
 use super::work::Work;
 use crate::command::OwnedInvocation;
 use crate::command::scatter::{self, Plan};
@@ -63,7 +63,7 @@ impl Dispatcher {
         plan: &Plan,
         caller: &Caller,
     ) -> Reply {
-        let id = calls[0].shard.keyspace;
+        let id = calls[0].target.shard.keyspace;
         let start_us = now().0;
         let mut age_us = u64::MAX;
         let mut replies = self.call_in_batches(calls, caller).await;
@@ -77,10 +77,10 @@ impl Dispatcher {
         }
         // The factor allows for the rates of the clocks.
         let is_isolated = (now().0 - start_us) * 3 / 2 < age_us;
-        if is_isolated
+        let is_final = is_isolated
             || replies.iter().any(Reply::is_error)
-            || PlantedBug::ScatteredReadNotIsolated.is_planted()
-        {
+            || PlantedBug::ScatteredReadNotIsolated.is_planted();
+        if is_final && !replies.contains(&resharded()) {
             return merge(plan, replies, false);
         }
         drop(replies);
@@ -88,8 +88,9 @@ impl Dispatcher {
     }
 
     fn estimate_reply_size(&self, call: &ShardWork) -> usize {
-        let size_of =
-            |key: &[u8]| self.host.value_size(call.shard.keyspace, slots::slot(key), key, None);
+        let size_of = |key: &[u8]| {
+            self.host.value_size(call.target.shard.keyspace, slots::slot(key), key, None)
+        };
         match &call.work {
             Work::Command(command) | Work::ReadWithAge(command)
                 if command.borrowed().returns_values() =>

@@ -16,7 +16,7 @@ use super::host::Host;
 use super::keyspace::Keyspace;
 use super::locks::KeyId;
 use super::receipts::Origin;
-use super::replies::Executed;
+use super::replies::{Executed, resharded};
 use super::waiting::NotExecuted::{self, MustWait, Unavailable};
 use super::waiting::check_unlocked;
 use super::work::Work;
@@ -173,6 +173,7 @@ impl Executor {
             Work::ShardStep(step) => {
                 self.participant.execute_shard_step(keyspace, id, step, origin, now)
             }
+            Work::Recall => Ok(Executed::at_once(resharded())),
             Work::Step(_) => unreachable!("a step is not for one shard"),
         }
     }

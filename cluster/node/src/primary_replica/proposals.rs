@@ -94,7 +94,7 @@ impl Proposer {
     /// Repeats another node's proposal, one at a time for each node.
     pub(super) fn on_proposal(self: &Rc<Self>, from: ReplicaId, encoded: &[u8]) {
         if let Ok(command) = CatalogCommand::decode(encoded)
-            && matches!(command.change, Change::SetPrimaries(_))
+            && matches!(command.change, Change::SetPrimaries(_) | Change::Seal(..))
             && command.at_epoch == self.host.map_epoch.get()
             && self.proposing_for.borrow_mut().insert(from)
         {

@@ -28,7 +28,7 @@ pub(super) struct Origin {
     pub(super) sender: Process,
     /// The id of the first attempt that may have been executed.
     pub(super) id: u64,
-    /// If that was an earlier attempt, the shard's epoch that it named.
+    /// If that was an earlier attempt, the epoch of the map by which it was routed.
     pub(super) first_epoch: Option<u64>,
     /// The sender repeats no request with a lower id.
     pub(super) settled_below: u64,
@@ -75,8 +75,7 @@ impl Receipts {
     #[inline]
     pub(super) fn add(&mut self, shard: u16, origin: &Origin, reply: &[u8]) {
         let Origin { sender, id, settled_below, .. } = *origin;
-        let new =
-            || SenderReceipts { sender, floor: 0, receipts: VecDeque::new(), idle_sweep_count: 0 };
+        let new = || SenderReceipts::new(sender);
         let all = &mut self.by_shard[usize::from(shard)];
         let own = find_or_push(all, |it| it.sender == sender, new);
         own.idle_sweep_count = 0;
@@ -119,13 +118,8 @@ impl Receipts {
     /// Passes on the entries that a new copy of a shard needs.
     pub(super) fn copy(&self, shard: u16, mut send: impl FnMut(&Entry<'_>)) {
         let all = &self.by_shard[usize::from(shard)];
-        for SenderReceipts { sender, floor, receipts, .. } in all {
-            let mut bytes = 0;
-            let newest_omitted = receipts.iter().rev().find(|receipt| {
-                bytes += receipt.size();
-                COPIED_BYTES_MAX / all.len() < bytes
-            });
-            let settled_below = newest_omitted.map_or(*floor, |receipt| receipt.id + 1);
+        for own @ SenderReceipts { sender, floor, receipts, .. } in all {
+            let settled_below = own.floor_within(COPIED_BYTES_MAX / all.len());
             assert!(*floor <= settled_below, "a copy has no lower floor than its source");
 
             let origin = |id| Origin { sender: *sender, id, first_epoch: None, settled_below };
@@ -135,6 +129,29 @@ impl Receipts {
             }
             for receipt in receipts.iter().filter(|it| settled_below <= it.id) {
                 for_each_entry(shard, &origin(receipt.id), &receipt.reply, &mut send);
+            }
+        }
+    }
+
+    /// Adds the receipts that `source`, a shard of another layout, has in `former`.
+    pub(super) fn inherit(&mut self, shard: u16, former: &Receipts, source: u16) {
+        let senders = &former.by_shard[usize::from(source)];
+        // Each part of a split shard gets all of them.
+        let copy_count = self.by_shard.len().div_ceil(former.by_shard.len());
+
+        for old in senders {
+            let settled_below = old.floor_within(BYTES_MAX / copy_count / senders.len());
+            let new = || SenderReceipts::new(old.sender);
+            let all = &mut self.by_shard[usize::from(shard)];
+            let own = find_or_push(all, |own| own.sender == old.sender, new);
+            self.bytes -= own.raise_floor(settled_below);
+
+            for Receipt { id, reply } in &old.receipts {
+                // The shards of a merge may have got the same receipt from a split.
+                let is_known = own.receipts.binary_search_by_key(id, |known| known.id).is_ok();
+                if own.floor <= *id && !is_known {
+                    self.bytes += own.insert(*id, reply);
+                }
             }
         }
     }
@@ -194,6 +211,20 @@ impl Receipts {
 }
 
 impl SenderReceipts {
+    fn new(sender: Process) -> SenderReceipts {
+        SenderReceipts { sender, floor: 0, receipts: VecDeque::new(), idle_sweep_count: 0 }
+    }
+
+    /// Returns the lowest floor that leaves at most this many bytes of receipts.
+    fn floor_within(&self, bytes_max: usize) -> u64 {
+        let mut bytes = 0;
+        let newest_omitted = self.receipts.iter().rev().find(|receipt| {
+            bytes += receipt.size();
+            bytes_max < bytes
+        });
+        newest_omitted.map_or(self.floor, |receipt| receipt.id + 1)
+    }
+
     /// Returns the added bytes.
     #[inline]
     fn insert(&mut self, id: u64, reply: &[u8]) -> usize {
@@ -323,6 +354,23 @@ mod tests {
         assert!((1..=10_000).all(|id| copy.find(0, &origin(id, 0)) != Lookup::NotExecuted));
         assert_eq!(copy.find(0, &origin(9_000, 0)), Lookup::Executed(&[]));
         assert!(copy.bytes <= COPIED_BYTES_MAX);
+    }
+
+    #[test]
+    fn a_receipt_is_whole_after_a_split_and_a_merge() {
+        let mut first = Receipts::new(1);
+        first.add(0, &origin(5, 5), b"reply");
+
+        let mut halves = Receipts::new(2);
+        (0..2).for_each(|shard| halves.inherit(shard, &first, 0));
+        assert_eq!(halves.find(1, &origin(5, 0)), Lookup::Executed(b"reply"));
+        halves.add(1, &origin(6, 5), b"later");
+
+        let mut merged = Receipts::new(1);
+        (0..2).for_each(|source| merged.inherit(0, &halves, source));
+        assert_eq!(merged.find(0, &origin(4, 0)), Lookup::Forgotten);
+        assert_eq!(merged.find(0, &origin(5, 0)), Lookup::Executed(b"reply"));
+        assert_eq!(merged.find(0, &origin(6, 0)), Lookup::Executed(b"later"));
     }
 
     #[test]

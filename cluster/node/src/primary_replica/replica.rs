@@ -37,7 +37,9 @@ pub(super) fn on_batch(host: &Host, from: ReplicaId, batch: wire::Batch) {
     let keyspaces = host.keyspaces.borrow();
     let mut with_tables = BTreeMap::new();
     for (id, entry) in Entries::new(&entries).flatten() {
-        if let Some(keyspace) = keyspaces.get(&KeyspaceId(id)) {
+        // The entries of a former layout belong to no write that a copy of this one lacks.
+        let keyspace = keyspaces.get(&KeyspaceId(id));
+        if let Some(keyspace) = keyspace.filter(|keyspace| keyspace.layout_epoch() <= map_epoch) {
             if matches!(entry, Entry::Table { .. } | Entry::Part { .. }) {
                 with_tables.insert(id, keyspace);
             }

@@ -250,3 +250,8 @@ pub(super) fn unanswered(may_be_applied: bool) -> Reply {
         }
     }
 }
+
+/// Tells the dispatcher to divide a request among the new shards. Clients do not get it.
+pub(super) fn resharded() -> Reply {
+    ErrorKind::TryAgain.reply("the keyspace has got another number of shards; nothing was changed")
+}

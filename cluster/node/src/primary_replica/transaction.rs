@@ -43,7 +43,8 @@ impl Dispatcher {
         if order.pause().is_none() && slots.iter().all(|slot| keyspace.shard_of(*slot) == shard) {
             let is_repeatable = transaction.only_reads();
             let work = Work::Transaction(transaction);
-            let call = ShardWork { shard, work, is_repeatable, slot: Some(first) };
+            let target = keyspace.target(shard);
+            let call = ShardWork { target, work, is_repeatable, slot: Some(first) };
             return Ok(self.start(call, self.enter(Slots::from_iter(slots), order), order));
         } else if self.calls.redirects() {
             return Err(ErrorKind::CrossSlot.reply(CROSS_SLOT));
@@ -148,9 +149,10 @@ impl Dispatcher {
         let mut tokens = Vec::with_capacity(keys.len());
         for key in keys {
             let slot = slots::slot(key);
-            let shard = self.host.keyspace(id).ok_or_else(dropped)?.shard_of(slot);
+            let keyspace = self.host.keyspace(id).ok_or_else(dropped)?;
+            let target = keyspace.target(keyspace.shard_of(slot));
             let work = Work::Watch(key.clone());
-            let call = ShardWork { shard, work, is_repeatable: true, slot: Some(slot) };
+            let call = ShardWork { target, work, is_repeatable: true, slot: Some(slot) };
             let caller = Caller::new(order).queued();
             let permit = self.enter(Slots::One(slot), order).permit().await;
             match self.call(call, caller, permit).await {

@@ -4,12 +4,13 @@
 
 use std::rc::Rc;
 
-use evenkeel_core::placement::catalog::{KeyspaceId, Shard};
+use evenkeel_core::placement::catalog::{KeyspaceId, Shard, ShardId};
 use evenkeel_core::primary_replica::Process;
 use evenkeel_wire::reply::Reply;
 
 use super::call::ShardWork;
 use super::dispatch::Dispatcher;
+use super::keyspace::Keyspace;
 use super::work::Work;
 use crate::context::now;
 use crate::request::pipeline::{Caller, PipelineOrder};
@@ -23,14 +24,21 @@ impl Dispatcher {
         order: &PipelineOrder,
     ) -> Option<usize> {
         let keyspace = self.host.keyspace(id)?;
-        let written = order.written_shards().of(id);
-        let ask =
-            |shard| ShardWork { shard, work: Work::AwaitCommit, is_repeatable: true, slot: None };
+        let written = written_shards(&keyspace, order);
+        let ask = |shard| ShardWork {
+            target: keyspace.target(shard),
+            work: Work::AwaitCommit,
+            is_repeatable: true,
+            slot: None,
+        };
         let asynchronous = written.iter().filter(|(_, epoch)| keyspace.may_be_async_at(*epoch));
         let calls: Vec<ShardWork> = asynchronous.map(|(shard, _)| ask(*shard)).collect();
         let is_committed =
             !self.call_all(calls, &Caller::new(order)).await.iter().any(Reply::is_error);
-        self.host.refresh();
+        let (keyspace, written) = match self.host.keyspace(id)? {
+            same if same.layout_epoch() == keyspace.layout_epoch() => (keyspace, written),
+            new => (Rc::clone(&new), written_shards(&new, order)),
+        };
         if written.iter().any(|(it, epoch)| keyspace.may_have_lost(it.shard, *epoch)) {
             order.written_shards().mark_lost(id);
             return None;
@@ -85,4 +93,19 @@ impl Dispatcher {
             .min()
             .unwrap_or(0)
     }
+}
+
+/// Returns the shards that a connection has written, each with the map epoch of the first write. A write in another
+/// layout counts for all shards.
+fn written_shards(keyspace: &Keyspace, order: &PipelineOrder) -> Vec<(ShardId, u64)> {
+    let written = order.written_shards().of(keyspace.id());
+    let is_current = |(id, map_epoch): &(ShardId, u64)| {
+        keyspace.layout_epoch() <= *map_epoch && id.shard < keyspace.shard_count()
+    };
+    if written.iter().all(is_current) {
+        return written;
+    }
+
+    let first_epoch = written.iter().map(|(_, map_epoch)| *map_epoch).fold(u64::MAX, u64::min);
+    keyspace.shards().map(|id| (id, first_epoch)).collect()
 }

@@ -22,6 +22,8 @@ const STEP: &str = "STEP";
 
 /// The first argument of `Work::ShardStep`.
 const SHARD_STEP: &str = "SHARDSTEP";
+/// The arguments of `Work::Recall`.
+const RECALL: [&str; 1] = ["RECALL"];
 /// Precedes a write that is sent again, with the id and the epoch of its first attempt.
 const REPEAT: &str = "REPEAT";
 
@@ -40,6 +42,9 @@ pub(super) enum Work {
     /// It covers all shards of its node.
     Step(Rc<ParticipantStep>),
     ShardStep(ShardStep),
+    /// Takes the place of a repeated write that no longer fits into one shard. The reply is that of its receipt,
+    /// or else `resharded`.
+    Recall,
 }
 
 impl Work {
@@ -53,6 +58,8 @@ impl Work {
             }));
         } else if arguments == WAIT {
             return Ok(Work::AwaitCommit);
+        } else if arguments == RECALL {
+            return Ok(Work::Recall);
         } else if arguments[0] == READ_WITH_AGE {
             return Ok(Work::ReadWithAge(OwnedInvocation::parse(arguments.split_off(1))?));
         } else if let [name, step] = &arguments[..]
@@ -90,6 +97,7 @@ impl Work {
             Work::Step(step) => single(&[STEP.into(), step.encode_to_vec().into()]),
             Work::ShardStep(step) => single(&[SHARD_STEP.into(), step.encode_to_vec().into()]),
             Work::AwaitCommit => single(&WAIT.map(Bytes::from)),
+            Work::Recall => single(&RECALL.map(Bytes::from)),
         }
     }
 
@@ -119,16 +127,25 @@ impl Work {
             }
             Work::Transaction(it) => Statement::size_of_all(&it.statements),
             Work::Step(step) => step.encoded_len(),
-            Work::Watch(_) | Work::AwaitCommit | Work::ShardStep(_) => 0,
+            Work::Watch(_) | Work::AwaitCommit | Work::ShardStep(_) | Work::Recall => 0,
         }
     }
 
     pub(super) fn is_write(&self) -> bool {
         match self {
             Work::Command(command) => command.borrowed().is_write(),
-            Work::Transaction(_) | Work::Step(_) => true,
+            Work::Transaction(_) | Work::Step(_) | Work::Recall => true,
             Work::ShardStep(step) => step.is_commit(),
             Work::ReadWithAge(_) | Work::Watch(_) | Work::AwaitCommit => false,
+        }
+    }
+
+    /// Returns whether it concerns all keys of its shard.
+    pub(super) fn covers_shard(&self) -> bool {
+        match self {
+            Work::Command(command) => command.borrowed().over_all_keys().is_some(),
+            Work::Transaction(transaction) => transaction.covers_all_keys(),
+            _ => false,
         }
     }
 
@@ -144,7 +161,7 @@ impl Work {
             Work::Transaction(transaction) => transaction.keys().for_each(visit),
             Work::Watch(key) => visit(key),
             Work::Step(step) => step.keys().iter().for_each(|key| visit(key)),
-            Work::AwaitCommit | Work::ShardStep(_) => (),
+            Work::AwaitCommit | Work::ShardStep(_) | Work::Recall => (),
         }
     }
 }

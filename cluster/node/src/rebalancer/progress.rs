@@ -80,6 +80,8 @@ fn explain(
         )
     } else if step.pending + step.unreadable + step.unplaced == 0 {
         (Idle, "the replicas and leaders are balanced".to_owned())
+    } else if let Some(entry) = map.resharding_keyspaces().next() {
+        (Moving, format!("changing the number of shards of `{}`", entry.name))
     } else if !observed.is_stable {
         (Waiting, "a member has just joined, returned, failed or been drained".to_owned())
     } else if step.pending != 0 {

@@ -276,6 +276,7 @@ impl Node {
             leaders: Leaders::applies_to(entry.mode).then_some(entry.leaders),
             split_size: (entry.partitioner == Partitioner::Range).then_some(entry.split_size),
             shards,
+            shard_count_target: entry.resharding.target,
             ..describe(
                 self.context.settings(),
                 entry.number,

@@ -1,8 +1,10 @@
 //! The first and the last block of the save file: what the node knew when it stopped, and how long it took.
 
+use std::collections::BTreeMap;
+
 use evenkeel_core::consensus::ReplicaId;
 use evenkeel_core::placement::PlacementMap;
-use evenkeel_core::placement::catalog::{KeyspaceId, ShardId};
+use evenkeel_core::placement::catalog::{KeyspaceId, SHARD_COUNT_MAX, ShardId};
 use evenkeel_core::primary_replica::{Process, SavedCopies};
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -26,6 +28,8 @@ pub(super) struct Manifest {
     /// The number of keys to save, including expired ones. Release 0.4.0 does not write it.
     #[prost(uint64, optional, tag = "7")]
     pub(super) key_count: Option<u64>,
+    #[prost(btree_map = "uint32, uint32", tag = "8")]
+    shard_counts: BTreeMap<u32, u32>,
 }
 
 /// The first byte of the block that has the `Trailer`.
@@ -61,6 +65,9 @@ impl Manifest {
             primary_run_id: primary.run_id,
             epoch: *epoch,
         });
+        let shard_counts =
+            saved.shard_counts.iter().map(|(id, count)| (id.0.into(), (*count).into()));
+
         Manifest {
             flush_count: map.catalog().flush_count(),
             is_only_node: map.nodes().len() == 1,
@@ -69,6 +76,7 @@ impl Manifest {
             is_partial: saved.is_partial,
             map_epoch: map.epoch(),
             key_count: Some(key_count),
+            shard_counts: shard_counts.collect(),
         }
     }
 
@@ -82,6 +90,17 @@ impl Manifest {
             let primary = Process { node: ReplicaId(it.primary_node), run_id: it.primary_run_id };
             (id, (primary, it.epoch))
         });
-        SavedCopies { run_id: self.run_id, copies: copies.collect(), is_partial: self.is_partial }
+        let counts = self
+            .shard_counts
+            .iter()
+            .filter(|(_, count)| (1..=SHARD_COUNT_MAX.into()).contains(*count));
+        let shard_counts =
+            counts.map(|(id, count)| (KeyspaceId(*id as u16), *count as u16)).collect();
+        SavedCopies {
+            run_id: self.run_id,
+            copies: copies.collect(),
+            shard_counts,
+            is_partial: self.is_partial,
+        }
     }
 }

@@ -70,10 +70,11 @@ impl Source {
         saved: &SavedCopies,
         me: ReplicaId,
     ) -> Source {
+        let layout = saved.layout_of(entry);
         let mut roles = vec![None; SLOT_COUNT.into()];
         for (id, (primary, _)) in saved.copies.iter().filter(|(id, _)| id.keyspace == entry.id) {
             let role = if primary.node == me { Role::Owner } else { Role::Replica };
-            entry.slots_of(id.shard).for_each(|slot| roles[usize::from(slot)] = Some(role));
+            layout.slots_of(id.shard).for_each(|slot| roles[usize::from(slot)] = Some(role));
         }
         Source { id: entry.id, store, roles }
     }

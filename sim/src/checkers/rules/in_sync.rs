@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use evenkeel_core::consensus::ReplicaId;
-use evenkeel_core::placement::catalog::{CatalogCommand, Change, ShardId};
+use evenkeel_core::placement::catalog::{CatalogCommand, Change, KeyspaceEntry, ShardId};
 use evenkeel_core::placement::{PlacementMap, slots};
 use evenkeel_core::primary_replica::Serving;
 use evenkeel_node::node::Node;
@@ -84,11 +84,12 @@ impl InSync {
             return Ok(());
         }
         let Some(entry) = map.catalog().get(id.keyspace) else { return Ok(()) };
-        let primary = entry.shards[usize::from(id.shard)].primary.as_ref();
+        let primary = map.catalog().shard(id).and_then(|shard| shard.primary.as_ref());
         let Some((primary, listed)) = primary.zip(self.listed(map, id, serving.epoch)) else {
             return Ok(());
         };
-        let items = |member| running(world, map, member)?.cached_items(id);
+        let has_layout = |node: &Rc<Node>| entry.resharding.layout_epoch <= node.map_epoch();
+        let items = |member| running(world, map, member).filter(has_layout)?.cached_items(id);
         let may_evict = world.is_healed.get()
             || entry.name != "shared" && entry.memory_bytes_max < AMPLE_BYTES_MIN;
         // The memory pool takes keys from a keyspace that is within its own budget.
@@ -141,7 +142,11 @@ pub(super) fn check_succession(
     before: &PlacementMap,
     map: &PlacementMap,
 ) -> Checked {
-    for (id, _, shard) in map.catalog().shards() {
+    for (id, entry, shard) in map.catalog().shards() {
+        if entry.resharding.layout_epoch == map.epoch() {
+            check_new_shard(world, before, entry, id)?;
+            continue;
+        }
         let old = before.catalog().shard(id).and_then(|it| it.primary.as_ref());
         let Some((old, new)) = old.zip(shard.primary.as_ref()).filter(|(old, new)| old != new)
         else {
@@ -176,6 +181,32 @@ pub(super) fn check_succession(
             text()
         );
     }
+    Ok(())
+}
+
+/// A shard of a new layout has the copies of each shard that had one of its slots.
+fn check_new_shard(
+    world: &World,
+    before: &PlacementMap,
+    entry: &KeyspaceEntry,
+    id: ShardId,
+) -> Checked {
+    let copies = |entry: &KeyspaceEntry, shard: u16| {
+        let primary = entry.shards[usize::from(shard)].primary.clone()?;
+        Some((primary.node, primary.run_id, primary.in_sync))
+    };
+    let epoch = entry.resharding.layout_epoch;
+    let text = format!("epoch {epoch} has {} shards", entry.shards.len());
+    world.note_write(|| KeyEvent::new(group_of(id), text.clone(), []));
+
+    let old = before.catalog().get(entry.id).expect("a new keyspace has its first layout");
+    let mut sources = old.layout().shards_of(entry.slots_of(id.shard));
+    require!(
+        "successor-was-in-sync",
+        sources.all(|source| copies(old, source) == copies(entry, id.shard)),
+        "gives shard {} other nodes than its slots had: {text}",
+        ShardName(group_of(id))
+    );
     Ok(())
 }
 

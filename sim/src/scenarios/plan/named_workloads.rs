@@ -122,11 +122,13 @@ pub(crate) enum NamedWorkload {
     Sequences,
     /// Expired keys stay expired, `WAIT` is right, and the writes of a closed connection keep their order.
     Guarantees,
+    /// The caches get other numbers of shards during the run.
+    Resharding,
 }
 
 /// Each workload in the order of the variants, with its name and the numbers of its clients in a decision
 /// log. No main client has such a number.
-const TABLE: [(NamedWorkload, &str, Range<u32>); 49] = [
+const TABLE: [(NamedWorkload, &str, Range<u32>); 50] = [
     (NamedWorkload::Commands, "commands", 1_000..1_004),
     (NamedWorkload::ManyKeys, "many-keys", 1_010..1_011),
     (NamedWorkload::PrimaryReplica, "primary-replica", 1_020..1_025),
@@ -176,6 +178,7 @@ const TABLE: [(NamedWorkload, &str, Range<u32>); 49] = [
     (NamedWorkload::Instants, "instants", 1_340..1_345),
     (NamedWorkload::Sequences, "sequences", 1_350..1_353),
     (NamedWorkload::Guarantees, "guarantees", 1_360..1_366),
+    (NamedWorkload::Resharding, "resharding", 0..0),
 ];
 
 impl NamedWorkload {
@@ -357,6 +360,9 @@ pub(super) fn select(plan: &mut Plan, random: &Random) {
     }
     if is_drawn(NamedWorkload::Splits, 2) {
         knobs.enable(NamedWorkload::Splits.entry());
+    }
+    if knobs.has_workload(NamedWorkload::PrimaryReplica) && is_drawn(NamedWorkload::Resharding, 2) {
+        knobs.enable(NamedWorkload::Resharding.entry());
     }
     if is_drawn(NamedWorkload::TypedClients, 3) {
         knobs.enable(NamedWorkload::TypedClients.entry());

@@ -201,7 +201,8 @@ fn draw_settings(plan: &mut Plan, subject: &Subject, needs: &[Need], random: &Ra
     let settings = [
         has_more_voters.then_some((Setting::Voters, plan.node_count as u64)),
         draw(Setting::ClusterVersion, 8, &[3, 6, 6])
-            .filter(|_| !knobs.has_workload(NamedWorkload::WarmRestart)),
+            .filter(|_| !knobs.has_workload(NamedWorkload::WarmRestart))
+            .filter(|_| !knobs.has_workload(NamedWorkload::Resharding)),
         draw(Setting::ClientsTimes, 2, &[2, 4, 8]),
         draw(Setting::PatienceMs, 5, &[40 + 8 * knobs.round_trip().as_millis() as u64]),
         draw(Setting::MemoryPoolKib, 4, &[128, 512]).filter(|_| may_share_memory),

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use evenkeel_core::placement::catalog::Primary;
-use evenkeel_core::placement::slots::{self, SLOT_COUNT};
+use evenkeel_core::placement::slots::{self, SlotLayout};
 use evenkeel_core::primary_replica::Process;
 use evenkeel_runtime::simulated;
 
@@ -29,7 +29,7 @@ pub(super) struct Losses {
     doubts: BTreeMap<Vec<u8>, u64>,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Clone)]
 struct Shard {
     epoch: u64,
     /// The processes that had a copy while the map listed their node.
@@ -46,22 +46,23 @@ impl Losses {
     /// Returns the logical time after which a write to a key must be kept, if there is one.
     pub(super) fn kept_since(&self, key: u32) -> Option<u64> {
         let key = format!("key:{key}").into_bytes();
-        let shards = self.shards.get(&SHARED)?;
-        let shard =
-            shards.get(usize::from(slots::slot(&key)) * shards.len() / usize::from(SLOT_COUNT))?;
-        Some(shard.known_since?).max(self.doubts.get(&key).copied())
+        Some(self.shard_of(SHARED, &key)?.known_since?).max(self.doubts.get(&key).copied())
+    }
+
+    fn shard_of(&self, keyspace: u8, key: &[u8]) -> Option<&Shard> {
+        let shards = self.shards.get(&keyspace).filter(|shards| !shards.is_empty())?;
+        Some(&shards[usize::from(SlotLayout::equal(shards.len()).shard_of(slots::slot(key)))])
     }
 }
 
 /// Returns the time from which a key of `MODEL` that was written after `since_ns` may be missing.
 pub(crate) fn first_loss_ns(world: &World, key: &[u8], since_ns: u64) -> Option<u64> {
     let losses = &world.keyspaces.borrow().losses;
-    let rules = world.rules.borrow();
+
     if losses.doubts.contains_key(key) {
         return Some(since_ns);
     }
-    let index = rules.map()?.catalog().numbered(MODEL)?.shard_of(slots::slot(key));
-    let shard = losses.shards.get(&MODEL)?.get(usize::from(index))?;
+    let shard = losses.shard_of(MODEL, key)?;
     shard.losses_ns.iter().find(|loss| since_ns <= loss.end).map(|loss| loss.start)
 }
 
@@ -88,13 +89,13 @@ pub(crate) fn sample(world: &World) {
         };
         losses.newest_map_epoch = *epoch;
         let shards = losses.shards.entry(keyspace).or_default();
-        shards.resize_with(view.len(), Shard::default);
+        if shards.len() != view.len() {
+            *shards = renumber(shards, view.len());
+        }
+        let views = views.iter().filter(|other| other.len() == view.len());
+
         for (index, shard) in shards.iter_mut().enumerate() {
-            shard.update(
-                &view[index].0,
-                views.iter().filter_map(|view| view.get(index)?.1),
-                before_ns,
-            );
+            shard.update(&view[index].0, views.clone().filter_map(|view| view[index].1), before_ns);
             // Until then, the former primary may acknowledge writes.
             if map_epochs.iter().all(|epoch| shard.lost_epoch <= *epoch) {
                 shard.known_since.get_or_insert_with(|| checker.tick());
@@ -105,7 +106,34 @@ pub(crate) fn sample(world: &World) {
     losses.map_epochs = map_epochs;
 }
 
+/// Returns what is known of the shards of another layout.
+fn renumber(shards: &[Shard], count: usize) -> Vec<Shard> {
+    if shards.is_empty() || count == 0 {
+        return vec![Shard::default(); count];
+    }
+    let [old, new] = [shards.len(), count].map(SlotLayout::equal);
+    let merge = |shard| {
+        let sources =
+            old.shards_of(new.slots_of(shard)).map(|source| shards[usize::from(source)].clone());
+        sources.reduce(Shard::merge).expect("each slot had a shard")
+    };
+    (0..new.shard_count()).map(merge).collect()
+}
+
 impl Shard {
+    fn merge(mut self, other: Shard) -> Shard {
+        self.epoch = self.epoch.max(other.epoch);
+        self.holders.retain(|holder| other.holders.contains(holder));
+        self.lost_epoch = self.lost_epoch.max(other.lost_epoch);
+        self.known_since =
+            self.known_since.zip(other.known_since).map(|(one, other)| one.max(other));
+
+        self.losses_ns.extend(other.losses_ns);
+        self.losses_ns.sort_by_key(|loss| (loss.start, loss.end));
+        self.losses_ns.dedup();
+        self
+    }
+
     fn update(
         &mut self,
         primary: &Primary,

@@ -120,6 +120,10 @@ impl Client {
     }
 }
 
+pub(super) fn needs_one_shard(keyspace: u8) -> bool {
+    KEYSPACES.iter().any(|(number, _)| *number == keyspace)
+}
+
 /// If the node does not know the keyspace, requests its creation and ends the session.
 pub(super) async fn select(
     session: &mut PushSession,

@@ -301,7 +301,7 @@ fn number(text: &str) -> Result<u8, String> {
     in_range(text, NUMBER_MIN, u8::MAX)
 }
 
-fn shards(text: &str) -> Result<u16, String> {
+pub(crate) fn shards(text: &str) -> Result<u16, String> {
     in_range(text, 1, SHARD_COUNT_MAX)
 }
 

@@ -6,7 +6,7 @@
 //! Decoding rejects unknown fields. A release adds a field only together with a cluster version, and
 //! a node that skipped it would continue with a different map than its peers.
 
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -17,7 +17,7 @@ use super::built_in::AlteredSettings;
 use super::redis_port::RedisState;
 use super::{
     Catalog, CatalogCommand, Change, KeyRange, KeyspaceEntry, KeyspaceId, Leaders, NodeProfile,
-    Partitioner, Primary, Rebalancing, Shard, ShardId, WhenFull,
+    Partitioner, Primary, Rebalancing, Resharding, Shard, ShardId, WhenFull,
 };
 use crate::consensus::{Configuration, ReplicaId};
 use crate::placement::MapError;
@@ -134,6 +134,12 @@ struct KeyspaceProto {
     inherits_eviction: bool,
     #[prost(bool, optional, tag = "19")]
     has_home: Option<bool>,
+    #[prost(uint32, optional, tag = "20")]
+    shard_count_target: Option<u32>,
+    #[prost(uint32, repeated, tag = "21")]
+    sealed_shards: Vec<u32>,
+    #[prost(uint64, tag = "22")]
+    layout_epoch: u64,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -186,7 +192,7 @@ struct CommandProto {
     at_epoch: u64,
     #[prost(
         oneof = "ChangeProto",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20"
     )]
     change: Option<ChangeProto>,
 }
@@ -229,6 +235,16 @@ enum ChangeProto {
     SetRedisState(RedisState),
     #[prost(message, tag = "19")]
     AlterBuiltIn(BuiltInProto),
+    #[prost(message, tag = "20")]
+    Seal(SealProto),
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct SealProto {
+    #[prost(uint32, tag = "1")]
+    keyspace: u32,
+    #[prost(uint32, repeated, tag = "2")]
+    shards: Vec<u32>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -334,6 +350,10 @@ impl CatalogCommand {
                 ChangeProto::Split(SplitProto { keyspace: id.0.into(), key: key.clone() })
             }
             Change::FinishSplit(id) => ChangeProto::FinishSplit(id.0.into()),
+            Change::Seal(id, shards) => ChangeProto::Seal(SealProto {
+                keyspace: id.0.into(),
+                shards: shards.iter().copied().map(u32::from).collect(),
+            }),
             Change::SetVersionSalt(salt) => ChangeProto::SetVersionSalt(*salt),
             Change::SetVoters(it) => ChangeProto::SetVoters(VotersProto { voters: ids(it) }),
             Change::FinishVoterChange => ChangeProto::FinishVoterChange(()),
@@ -383,6 +403,9 @@ impl CommandProto {
             }
             ChangeProto::Split(it) => Change::Split(keyspace_id(it.keyspace)?, it.key),
             ChangeProto::FinishSplit(id) => Change::FinishSplit(keyspace_id(id)?),
+            ChangeProto::Seal(seal) => {
+                Change::Seal(keyspace_id(seal.keyspace)?, shard_set(seal.shards)?)
+            }
             ChangeProto::SetVersionSalt(salt) => Change::SetVersionSalt(salt),
             ChangeProto::SetVoters(it) => Change::SetVoters(nodes(it.voters)),
             ChangeProto::FinishVoterChange(()) => Change::FinishVoterChange,
@@ -505,6 +528,9 @@ impl KeyspaceProto {
             evicts_when_full: keyspace.when_full == WhenFull::Evict,
             inherits_eviction: keyspace.inherits_eviction,
             has_home: keyspace.leaders.encode(),
+            shard_count_target: keyspace.resharding.target.map(u32::from),
+            sealed_shards: keyspace.resharding.sealed.iter().copied().map(u32::from).collect(),
+            layout_epoch: keyspace.resharding.layout_epoch,
             shards: keyspace.shards.iter().map(shard).collect(),
         }
     }
@@ -544,6 +570,11 @@ impl KeyspaceProto {
             inherits_eviction: self.inherits_eviction,
             leaders: Leaders::decode(self.has_home),
             shards: self.shards.into_iter().map(shard).collect(),
+            resharding: Resharding {
+                target: self.shard_count_target.map(u16::try_from).transpose().ok()?,
+                sealed: shard_set(self.sealed_shards)?,
+                layout_epoch: self.layout_epoch,
+            },
         })
     }
 }
@@ -572,6 +603,10 @@ impl PrimaryProto {
 
 fn keyspace_id(id: u32) -> Option<KeyspaceId> {
     id.try_into().ok().map(KeyspaceId)
+}
+
+fn shard_set(shards: Vec<u32>) -> Option<BTreeSet<u16>> {
+    shards.into_iter().map(|shard| shard.try_into().ok()).collect()
 }
 
 fn ids(nodes: &Configuration) -> Vec<u64> {

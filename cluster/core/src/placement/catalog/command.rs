@@ -4,6 +4,7 @@
 //! release that applies it.
 
 use alloc::boxed::Box;
+use alloc::collections::BTreeSet;
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -34,7 +35,7 @@ pub enum Change {
     RaiseVersion(u32),
     /// Adds a keyspace, whose id must be the next one.
     Create(KeyspaceEntry),
-    /// Replaces the entry of a keyspace. Its name, number, mode and shard count must be the same.
+    /// Replaces the entry of a keyspace. Its name, number, mode and present shard count must be the same.
     Alter(KeyspaceEntry),
     /// Removes a keyspace.
     Drop(KeyspaceId),
@@ -64,6 +65,8 @@ pub enum Change {
     FinishVoterChange,
     SetRedisState(RedisState),
     AlterBuiltIn(Box<[AlteredSettings; 2]>),
+    /// Sets `Resharding::sealed`. With all shards, the keyspace takes the next step towards its target.
+    Seal(KeyspaceId, BTreeSet<u16>),
 }
 
 impl PlacementMap {
@@ -76,20 +79,20 @@ impl PlacementMap {
     pub fn apply_to_catalog(&mut self, command: &CatalogCommand) -> Result<(), MapError> {
         self.check_epoch(command.at_epoch)?;
         let mut next = self.clone();
-        next.catalog.apply(&command.change)?;
+        next.epoch = next.epoch.saturating_add(1);
+        next.catalog.apply(&command.change, next.epoch)?;
         next.catalog.begin_moves(&self.catalog);
         if matches!(command.change, Change::SetVoters(_)) {
             next.catalog.previous_voters = self.voters().voters;
         }
-        next.epoch = next.epoch.saturating_add(1);
         *self = next.validated()?;
         Ok(())
     }
 }
 
 impl Catalog {
-    /// Applies a change. The caller validates the result.
-    pub(super) fn apply(&mut self, change: &Change) -> Result<(), MapError> {
+    /// Applies the change that leads to the map of this epoch. The caller validates the result.
+    pub(super) fn apply(&mut self, change: &Change, map_epoch: u64) -> Result<(), MapError> {
         match change {
             Change::RaiseVersion(version) => self.version = self.version.max(*version),
             _ if self.version < VERSION_KEYSPACES => {
@@ -121,6 +124,7 @@ impl Catalog {
             }
             Change::Split(id, key) => self.get_mut(*id)?.split(key)?,
             Change::FinishSplit(id) => self.get_mut(*id)?.finish_split(),
+            Change::Seal(id, shards) => self.get_mut(*id)?.seal(shards, map_epoch)?,
             Change::SetVersionSalt(salt) => self.version_salt = *salt,
             Change::SetVoters(_) if !self.previous_voters.is_empty() => {
                 return Err(invalid("the last change of the voters has not finished"));
@@ -148,18 +152,24 @@ impl Catalog {
             }
             Change::SetPrimaries(shards) => {
                 for (id, new) in shards {
-                    let old = self.shard_mut(*id)?.primary.replace(new.clone());
-                    let is_fenced = |old: Primary| {
-                        let term = |it: &Primary| (it.epoch, it.node, it.run_id);
-                        old.epoch < new.epoch || term(&old) == term(new)
-                    };
-                    if !old.is_some_and(is_fenced) {
-                        return Err(invalid("a new primary must have a higher epoch"));
-                    }
+                    self.set_primary(*id, new)?;
                 }
             }
         }
+        Ok(())
+    }
 
+    fn set_primary(&mut self, id: ShardId, new: &Primary) -> Result<(), MapError> {
+        self.get_mut(id.keyspace)?.resharding.sealed.clear();
+        let old = self.shard_mut(id)?.primary.replace(new.clone());
+
+        let is_fenced = |old: Primary| {
+            let term = |it: &Primary| (it.epoch, it.node, it.run_id);
+            old.epoch < new.epoch || term(&old) == term(new)
+        };
+        if !old.is_some_and(is_fenced) {
+            return Err(invalid("a new primary must have a higher epoch"));
+        }
         Ok(())
     }
 

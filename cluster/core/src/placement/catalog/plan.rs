@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 
 use super::{
     CatalogError, Change, KeyspaceEntry, KeyspaceId, KeyspaceOptions, MEMORY_AUTO, Mode,
-    NUMBER_MIN, Partitioner, Primary, SHARD_COUNT_MAX, SHARED_NAME, SPLIT_SIZE_DEFAULT,
+    NUMBER_MIN, Partitioner, Primary, Resharding, SHARD_COUNT_MAX, SHARED_NAME, SPLIT_SIZE_DEFAULT,
     SYSTEM_NAME, Shard, ShardId, VERSION_KEYSPACES, VERSION_REBALANCER, VERSION_SETTINGS, WhenFull,
     check_name, check_unused, invalid,
 };
@@ -143,6 +143,7 @@ fn new_entry(
         leaders: options.leaders.unwrap_or_default(),
         split_size: 0,
         shards: Vec::new(),
+        resharding: Resharding::default(),
     };
 
     let shard_count = match keyspace.partitioner {
@@ -162,7 +163,8 @@ fn new_entry(
     Ok(keyspace)
 }
 
-/// Plans a change of a keyspace's settings. A new number of replicas adds or removes copies.
+/// Plans a change of a keyspace's settings. A new number of replicas adds or removes copies. A new number of shards
+/// becomes the target of `Resharding`.
 ///
 /// # Errors
 /// An option is out of range, does not apply to the mode, or cannot change after creation.
@@ -190,7 +192,6 @@ pub fn alter_among(
     let is_ordered = old.is_ordered || old.partitioner == Partitioner::Range;
     let fixed = [
         ("number", options.number.is_some_and(|number| number != old.number)),
-        ("shard count", options.shards.is_some_and(|count| usize::from(count) != old.shards.len())),
         ("ordered index", options.is_ordered.is_some_and(|wanted| wanted != is_ordered)),
         ("partitioner", options.partitioner.is_some_and(|it| it != old.partitioner)),
         ("conflicts setting", options.conflicts.is_some_and(|it| it != old.conflicts)),
@@ -201,6 +202,13 @@ pub fn alter_among(
         )));
     }
 
+    let changes_shards = options.shards.is_some_and(|count| usize::from(count) != old.shards.len());
+    if changes_shards && old.mode != Mode::PrimaryReplica {
+        return Err(invalid(format!(
+            "the shard count of a {} keyspace cannot be changed: create another keyspace",
+            old.mode
+        )));
+    }
     options.check_partitioner(old.mode, old.partitioner)?;
     if !options.split_at.is_empty() {
         return Err(invalid(
@@ -223,6 +231,9 @@ pub fn alter_among(
     new.acks = options.acks.unwrap_or(old.acks);
     new.leaders = options.leaders.unwrap_or(old.leaders);
     new.consistency = options.consistency.unwrap_or(old.consistency);
+    if let Some(count) = options.shards {
+        new.request_shard_count(count);
+    }
 
     if new.replicas != old.replicas {
         let layout = resized(map, &new, &mut Planner::new(map, is_eligible).or_any(|_| true));
@@ -305,8 +316,8 @@ impl PlacementMap {
         // Not balanced: every release must derive the same bootstrap map from the names alone.
         let shared =
             client_entry(&self, SHARED_NAME, Mode::PrimaryReplica, &KeyspaceOptions::default())?;
-        self.catalog.apply(&Change::RaiseVersion(VERSION_KEYSPACES))?;
-        self.catalog.apply(&Change::Create(shared))?;
+        self.catalog.apply(&Change::RaiseVersion(VERSION_KEYSPACES), self.epoch)?;
+        self.catalog.apply(&Change::Create(shared), self.epoch)?;
         self.validated()
     }
 
@@ -317,7 +328,7 @@ impl PlacementMap {
     /// This release does not support the version.
     pub fn starting_at(self, version: u32) -> Result<PlacementMap, MapError> {
         let mut map = if version < VERSION_KEYSPACES { self } else { self.with_shared_keyspace()? };
-        map.catalog.apply(&Change::RaiseVersion(version))?;
+        map.catalog.apply(&Change::RaiseVersion(version), map.epoch)?;
         map.catalog.rebalancing.is_enabled = VERSION_REBALANCER <= version;
         map.choose_first_voters();
         map.validated()

@@ -75,7 +75,9 @@ pub(super) fn plan_copies(view: &View<'_>, step: &mut Step) {
 
 fn movable_keyspaces<'a>(view: &'a View<'a>) -> impl Iterator<Item = (&'a [ShardView<'a>], Home)> {
     let may_move = |shards: &&[ShardView<'_>]| {
-        view.map.has_home(shards[0].id.keyspace)
+        let id = shards[0].id.keyspace;
+        view.map.has_home(id)
+            && view.map.resharding_keyspaces().all(|entry| entry.id != id)
             && (shards[0].mode.uses_consensus() || !view.observed.has_event_subscribers)
     };
     view.keyspaces().filter(may_move).filter_map(|shards| {

@@ -31,6 +31,11 @@ impl SlotLayout {
         (u32::from(slot) * u32::from(self.shard_count) / u32::from(SLOT_COUNT)) as u16
     }
 
+    /// Returns the shards that own any of these hash slots, of which there must be at least one.
+    pub fn shards_of(&self, slots: Range<u16>) -> Range<u16> {
+        self.shard_of(slots.start)..self.shard_of(slots.end - 1) + 1
+    }
+
     /// Returns the hash slots of a shard. Panics if the shard does not exist.
     pub fn slots_of(&self, shard: u16) -> Range<u16> {
         assert!(shard < self.shard_count, "shard {shard} is out of range");

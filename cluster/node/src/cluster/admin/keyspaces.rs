@@ -100,7 +100,9 @@ impl Admin {
         let Some(old) = map.unaltered_shared().cloned() else {
             return Ok(());
         };
-        let must_replace = mode != old.mode || plan::alter(&map, &old, options).is_err();
+        let is_at_once = |new: KeyspaceEntry| new.resharding.target.is_none();
+        let must_replace =
+            mode != old.mode || !plan::alter(&map, &old, options).is_ok_and(is_at_once);
         if must_replace {
             // Settings that this cluster refuses must not leave it without the keyspace.
             let command = CatalogCommand { at_epoch: map.epoch(), change: Change::Drop(old.id) };

@@ -179,7 +179,7 @@ impl<'a, 'c> LockingAttempt<'a, 'c> {
 
         let shards = pieces.written().map(|(shard, _)| shard);
         Ok(deciding.map(|decider| Written {
-            decider: self.keyspace.shard(decider),
+            decider: self.keyspace.target(self.keyspace.shard(decider)),
             others: shards.filter(|shard| *shard != decider).collect(),
         }))
     }
@@ -206,11 +206,21 @@ impl<'a, 'c> LockingAttempt<'a, 'c> {
 
     /// After a long evaluation, all peers seem silent until the next tick.
     async fn find_route(&self, shard: ShardId) -> Result<PrimaryRoute, Failure> {
+        self.check_layout()?;
         if let Some(route) = self.coordinator.participant_of(shard) {
             return Ok(route);
         }
         runtime::sleep(self.coordinator.host.tick_interval()).await;
+        self.check_layout()?;
         self.coordinator.participant_of(shard).ok_or_else(|| self.progress.fail(true))
+    }
+
+    /// Fails if this attempt's shard numbers no longer apply.
+    fn check_layout(&self) -> Result<(), Failure> {
+        match self.coordinator.host.has_resharded(self.keyspace) {
+            true => Err(self.progress.fail(true)),
+            false => Ok(()),
+        }
     }
 
     async fn read_all(&mut self, reads: BTreeMap<ReplicaId, Read>) -> Result<(), Failure> {
@@ -327,6 +337,7 @@ impl<'a, 'c> LockingAttempt<'a, 'c> {
         let LockingAttempt { coordinator, progress, .. } = self;
         while !progress.has_timed_out(&coordinator.host) {
             coordinator.check_not_stopping()?;
+            self.check_layout()?;
             match coordinator.send_step(route, &step, kind, progress.deadline).await {
                 Some(Forwarded::Reply(reply))
                     if reply.error_kind() == Some(ErrorKind::NoLeader) =>

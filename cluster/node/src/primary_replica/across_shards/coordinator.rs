@@ -270,7 +270,8 @@ impl CacheCoordinator {
             .primary_of(shard)
             .filter(|it| it.node == self.host.me.node)
             .map(|it| it.epoch);
-        own.map(|epoch| PrimaryRoute { shard, epoch, primary: self.host.me })
+        let map_epoch = self.host.map_epoch.get();
+        own.map(|epoch| PrimaryRoute { shard, epoch, map_epoch, primary: self.host.me })
             .or_else(|| self.host.route(shard, self.host.wakeup.round_time()))
     }
 

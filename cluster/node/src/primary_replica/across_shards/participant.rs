@@ -274,6 +274,9 @@ impl Participant {
             "a transaction holds its locks until it commits"
         );
 
+        if own.holds_all {
+            self.host.step(Input::AllKeysLocked(keyspace.id(), false));
+        }
         let frees_all = own.holds_all && keyspace.locks().unlock_all(id);
         if keyspace.locks().unlock(&own.keys, id) || frees_all {
             self.host.wakeup.wake();

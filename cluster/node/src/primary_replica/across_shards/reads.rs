@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use evenkeel_core::placement::slots;
+use evenkeel_core::primary_replica::Input;
 use evenkeel_engine::ValueType;
 use evenkeel_engine::store::{ChunkTable, Store, Value};
 use evenkeel_wire::reply::Reply;
@@ -99,12 +100,15 @@ impl Participant {
                 keyspace.is_primary_of(shard) && keyspace.epoch_of(shard) == *epoch
             })
         };
-        if !lock.epochs.iter().all(is_primary) {
+        // A flush would wait for the sealed shards, and so reach only a part of this layout.
+        let is_sealing = !own.holds_all && self.host.core.borrow().is_sealing(keyspace.id());
+        if is_sealing || !lock.epochs.iter().all(is_primary) {
             return unanswered(false);
         }
 
         if !own.holds_all && keyspace.locks().lock_all(own.id) {
             own.holds_all = true;
+            self.host.step(Input::AllKeysLocked(keyspace.id(), true));
             // Their transactions hold locks on other nodes, for which this one must wait.
             self.host.end_waiting(keyspace, |waiting| matches!(waiting.work, Work::Step(_)));
         }

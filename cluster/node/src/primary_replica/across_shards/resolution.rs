@@ -20,14 +20,14 @@ use super::participant::IDLE_TICKS_MAX;
 use super::step::{ShardAction, ShardStep, Shards, Verdict};
 use crate::encoding::transaction::TransactionId;
 use crate::primary_replica::call::{PrimaryCall, ShardWork};
-use crate::primary_replica::keyspace::Keyspace;
+use crate::primary_replica::keyspace::{Keyspace, Target};
 use crate::primary_replica::work::Work;
 use crate::protocol_events::stall_at;
 use crate::request::pipeline::PipelineOrder;
 
 /// The shards that a prepared transaction writes.
 pub(super) struct Written {
-    pub(super) decider: ShardId,
+    pub(super) decider: Target,
     pub(super) others: Vec<u16>,
 }
 
@@ -63,7 +63,8 @@ impl CacheCoordinator {
         }
         let decisions = keyspace.decisions().tick(|shard| keyspace.is_primary_of(shard));
         for OverdueDecision { id, decider, shards } in decisions {
-            let written = Written { decider: keyspace.shard(decider), others: shards };
+            let written =
+                Written { decider: keyspace.target(keyspace.shard(decider)), others: shards };
             drop(runtime::spawn(Rc::clone(self).resolve_decision(id, written)));
         }
     }
@@ -74,8 +75,8 @@ impl CacheCoordinator {
         let verdict = if PlantedBug::DoubtfulKeysKept.is_planted() {
             Some(Verdict::Aborted)
         } else {
-            let shard = keyspace.shard(decider.shard as u16);
-            Verdict::decode(&self.call(shard, id, ShardAction::Ask(decider.epoch), None).await)
+            let target = keyspace.target(keyspace.shard(decider.shard as u16));
+            Verdict::decode(&self.call(target, id, ShardAction::Ask(decider.epoch), None).await)
         };
         if let Some(verdict) = verdict {
             self.executor.participant.resolve(&keyspace, id, verdict);
@@ -98,12 +99,14 @@ impl CacheCoordinator {
         order: Option<&PipelineOrder>,
     ) {
         assert!(
-            !written.others.contains(&written.decider.shard),
+            !written.others.contains(&written.decider.shard.shard),
             "a decision waits for the other shards, and the decider has no intent"
         );
 
         let calls = written.others.iter().map(|&shard| {
-            self.call(ShardId { shard, ..written.decider }, id, ShardAction::Apply(()), order)
+            // In another layout no intent is left, so any shard can confirm that.
+            let shard = ShardId { shard, ..written.decider.shard };
+            self.call(Target { shard, ..written.decider }, id, ShardAction::Apply(()), order)
         });
         if join_all(calls).await.iter().all(|reply| *reply == Reply::OK) {
             drop(runtime::spawn(self.call(written.decider, id, ShardAction::Forget(()), None)));
@@ -113,7 +116,7 @@ impl CacheCoordinator {
     /// Without a client, the step is given up when the next tick would find its transaction overdue again.
     fn call(
         &self,
-        shard: ShardId,
+        target: Target,
         id: TransactionId,
         action: ShardAction,
         order: Option<&PipelineOrder>,
@@ -125,7 +128,7 @@ impl CacheCoordinator {
         };
         let step = ShardStep { id, action: Some(action) };
         let is_repeatable = !step.is_commit();
-        let work = ShardWork { shard, work: Work::ShardStep(step), is_repeatable, slot: None };
+        let work = ShardWork { target, work: Work::ShardStep(step), is_repeatable, slot: None };
         Box::pin(PrimaryCall::new(&self.calls, work, order.cloned(), None).run(deadline))
     }
 }

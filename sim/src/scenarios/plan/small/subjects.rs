@@ -14,8 +14,8 @@ use super::super::NamedWorkload::{
     Bank, CachedBank, Capacity, Commands, DurableLeases, Eviction, Gossip, Instants, Leases,
     ManyKeys, MergingTypes, MultiMaster, MultiMasterCommands, Notifications, Orderings,
     PaxosCommands, PaxosKeyspaces, PrimaryReplica, PrimaryReplicaCommands, PubSub, Queues, Raft,
-    Rebalancer, RedisPort, Refills, Sequences, Splits, Tracking, Transfers, TypedClients,
-    WarmRestart, Zones,
+    Rebalancer, RedisPort, Refills, Resharding, Sequences, Splits, Tracking, Transfers,
+    TypedClients, WarmRestart, Zones,
 };
 use super::super::families::Family;
 use super::super::{NamedWorkload, ObjectKind, Plan, Planned, Replication};
@@ -72,6 +72,7 @@ pub(super) enum Need {
 const TYPED: Need = Sometimes(3, &Workload(TypedClients));
 const REDIRECT: Need = Sometimes(8, &Knob("redirect"));
 const CONSENSUS: &str = "consensus/ paxos/ raft/";
+const RESHARDING: &str = "resharding/ primary-replica/";
 const CACHE_TRANSACTIONS: &str = "primary-replica/ primary-replica/table- primary-replica/keys- primary-replica/co \
     primary-replica/marked- primary-replica/locked- primary-replica/receipt-";
 
@@ -164,6 +165,15 @@ pub(super) const FEATURES: &[Feature] = &[
             &[Workload(PrimaryReplicaCommands)]),
     ]),
     feature("cache-transactions", 2, &[cached(CACHE_TRANSACTIONS, &[Workload(CachedBank)])]),
+    feature("resharding", 3, &[
+        cached(RESHARDING, &[Workload(Resharding), Workload(PrimaryReplica), TYPED, REDIRECT,
+            Sometimes(3, &Workload(Tracking)), Sometimes(4, &Workload(Rebalancer))]),
+        cached(RESHARDING, &[Workload(Resharding), Workload(PrimaryReplicaCommands),
+            Sometimes(3, &Workload(Leases)), Sometimes(3, &SmallSteps)]),
+        cached(RESHARDING, &[Workload(Resharding), Workload(CachedBank), Sometimes(3, &Workload(Instants))]),
+        cached(RESHARDING, &[Workload(Resharding), Workload(WarmRestart),
+            Workload(PrimaryReplicaCommands), PlannedStops]),
+    ]),
     feature("warm-restart", 3, &[
         cached("primary-replica/", &[Workload(WarmRestart), Workload(PrimaryReplicaCommands),
             PlannedStops, Sometimes(3, &Knob("cache_disk"))]),
