@@ -22,6 +22,8 @@ use crate::task::{Request, Task};
 
 /// How often the holders of a set learn that it is still being read.
 const KEEPALIVE_US: u64 = 5_000_000;
+/// The node remembers this many sets. A further one only causes an earlier keepalive for another.
+const REMEMBERED_COUNT_MAX: usize = 32;
 
 /// When each recently used set was last kept open, by its last id.
 #[derive(Default, evenkeel_derive::Tables)]
@@ -67,6 +69,9 @@ impl BackupClient {
         let id = *set_of(token.id).end();
         recent.retain(|_, sent_us| now().0 < *sent_us + KEEPALIVE_US);
         if token.is_in_set() && !recent.contains_key(&id) {
+            if REMEMBERED_COUNT_MAX <= recent.len() {
+                recent.pop_first();
+            }
             recent.insert(id, now().0);
             self.send_to_all(Task::BackupNext { id, index: u64::MAX }); // No such part is built.
         }
