@@ -327,6 +327,8 @@ probes! {
     LeaderSentHome => "rebalancer/leader-sent-home",
     /// A copy of a cache is to move there.
     CopySentHome => "rebalancer/copy-sent-home",
+    /// A cache with automatic shards is to split.
+    SplitPlanned => "rebalancer/split-planned",
     /// The shards of a merge are to get the same replicas or the same primary.
     GatheringPlanned => "resharding/gathering-planned",
     /// A primary proposes to seal its shards.

@@ -121,6 +121,8 @@
  * @property {number | null} [split_size_bytes]
  * @property {"auto" | "home" | "spread" | null} [leaders]
  * @property {number | null} [target_shards]
+ * @property {boolean} [shards_auto]
+ * @property {string | null} [shards_explanation]
  * @property {string | null} [acks]
  * @property {string | null} [conflicts]
  * @property {string | null} [consistency]

@@ -6,7 +6,7 @@ use evenkeel_runtime::simulated;
 
 use super::servers;
 use crate::random::Random;
-use crate::scenarios::plan::Setting;
+use crate::scenarios::plan::{NamedWorkload, Setting};
 use crate::simulation::{World, host_name, world};
 use crate::workloads::keyspaces::probe::Probe;
 
@@ -15,6 +15,11 @@ pub(crate) fn imitate_earlier_release(world: &World) {
     if let Some(version) = world.plan.knobs.setting(Setting::ClusterVersion) {
         evenkeel_node::observe::set_initial_version(version as u32);
     }
+
+    // Most workloads need requests across shards. With `resharding`, those come by themselves.
+    let starts_small = world.plan.knobs.has_workload(NamedWorkload::Resharding)
+        && Random::new(world.plan.seed, "shared").coin();
+    evenkeel_node::observe::set_shared_spread(!starts_small);
 }
 
 /// Starts the operators. The check phase waits for them.

@@ -2,7 +2,7 @@
 //! simulator check their replies.
 
 use crate::binary::{TempDir, incompressible};
-use crate::cluster::{Cluster, wait_until};
+use crate::cluster::{Cluster, SPREAD_CACHE, wait_until};
 use crate::resp::{Reply, check};
 use crate::standalone::Standalone;
 use crate::transactions::exec;
@@ -91,7 +91,7 @@ fn bitmaps_of_any_size_and_number_are_combined() {
 #[ignore = "ci"]
 fn a_large_bitmap_that_is_named_often_reaches_its_replica() {
     let temp = TempDir::new();
-    let cluster = Cluster::start_with(&temp.path, 3, &["--set", "cluster.shards=4"]);
+    let cluster = Cluster::start_with(&temp.path, 3, &["--set", "cluster.shards=4", SPREAD_CACHE]);
     let client = &mut cluster.connect(1);
     check(client, "SELECT shared", "OK");
     wait_until("the replicas are in sync", || client.ask("WAIT 1 100") == Reply::Integer(1));

@@ -1,7 +1,7 @@
 //! Transactions across the shards of a primary-replica keyspace.
 
 use crate::binary::{TempDir, signal};
-use crate::cluster::{Cluster, wait_until};
+use crate::cluster::{Cluster, SPREAD_CACHE, wait_until};
 use crate::primary_replica::{restart, select, wait_until_settled};
 use crate::resp::{Reply, Resp, check};
 use crate::scripts::{create, eval};
@@ -23,7 +23,7 @@ fn contents(client: &mut Resp) -> Vec<Reply> {
 #[ignore = "ci"]
 fn large_collections_change_and_move_between_shards_and_survive_a_failover() {
     let dir = TempDir::new();
-    let cluster = Cluster::start(&dir.path, 3);
+    let cluster = Cluster::start_with(&dir.path, 3, &[SPREAD_CACHE]);
     wait_until_settled(&mut select(&cluster, 1, "shared"));
     let [expected, actual] = ["cache", "shared"].map(|keyspace| {
         let client = &mut select(&cluster, 1, keyspace);
@@ -53,9 +53,13 @@ fn large_collections_change_and_move_between_shards_and_survive_a_failover() {
 #[test]
 #[ignore = "ci"]
 fn a_full_budget_refuses_the_whole_transaction() {
-    let node = Standalone::start(&[]);
+    let node = Standalone::start(&["keyspaces.shared.shards=32"]);
     let client = &mut node.connect();
-    create(client, "small", "primary-replica REPLICAS 1 MEMORY-MAX 2000000 EVICTION none");
+    create(
+        client,
+        "small",
+        "primary-replica SHARDS 32 REPLICAS 1 MEMORY-MAX 2000000 EVICTION none",
+    );
     let value = "x".repeat(800_000);
     exec(client, &format!("SET a {value}; COPY a b; COPY a c"), "OOM");
     eval(client, "redis.call('mset', 'a', 1, 'b', 1) table.insert({}, -2^28, 1)", "instructions");
@@ -67,7 +71,7 @@ fn a_full_budget_refuses_the_whole_transaction() {
 #[test]
 #[ignore = "ci"]
 fn a_transaction_past_the_limits_of_a_coordinator_changes_nothing() {
-    let node = Standalone::start(&[]);
+    let node = Standalone::start(&["keyspaces.shared.shards=32"]);
     let client = &mut node.connect();
     check(client, "SELECT shared", "OK");
     let reads = "; BITCOUNT a; BITCOUNT b".repeat(2_200);
@@ -80,7 +84,7 @@ fn a_transaction_past_the_limits_of_a_coordinator_changes_nothing() {
 #[ignore = "ci"]
 fn transfers_keep_their_total_through_a_rolling_restart() {
     let dir = TempDir::new();
-    let cluster = Cluster::start_with(&dir.path, 3, &["--keyspace", "shared"]);
+    let cluster = Cluster::start_with(&dir.path, 3, &["--keyspace", "shared", SPREAD_CACHE]);
     wait_until_settled(&mut cluster.connect(1));
     let wait_for_commits = start_transfers(&cluster, [1, 2, 3]);
     let _restarted = [1, 2, 3].map(|node| {

@@ -25,6 +25,8 @@ pub(crate) const NO_REDIS_PORT: [&str; 2] = ["--set", "listen.redis=null"];
 /// Arguments of `up` for four shards in `default` and no Redis databases. Commands that visit every
 /// shard, such as `FLUSHALL` and `DBSIZE`, are several times faster than with the defaults.
 pub(crate) const SMALL_CLUSTER: [&str; 2] = ["--set=cluster.shards=4", "--set=listen.redis=null"];
+/// The argument of `up` that spreads `shared` over the nodes from the start.
+pub(crate) const SPREAD_CACHE: &str = "--set=keyspaces.shared.shards=32";
 
 /// A running cluster. `stop` shuts it down cleanly; dropping it kills it.
 pub(crate) struct Cluster {
@@ -43,9 +45,9 @@ impl Cluster {
         Cluster::start_with(dir, nodes, &[])
     }
 
-    /// Starts `up` with `SMALL_CLUSTER`.
+    /// Starts `up` with `SMALL_CLUSTER` and `SPREAD_CACHE`.
     pub(crate) fn start_small(dir: &Path, nodes: u16) -> Cluster {
-        Cluster::start_with(dir, nodes, &SMALL_CLUSTER)
+        Cluster::start_with(dir, nodes, &[&SMALL_CLUSTER[..], &[SPREAD_CACHE]].concat())
     }
 
     /// Starts `up` with extra arguments and waits for its `ready:` line. Reuses the ports recorded

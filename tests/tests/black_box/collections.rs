@@ -10,7 +10,7 @@ use serde_json::json;
 
 use crate::backup_keyspaces::exits_with;
 use crate::binary::{TempDir, incompressible, run};
-use crate::cluster::{Cluster, wait_until};
+use crate::cluster::{Cluster, SPREAD_CACHE, wait_until};
 use crate::http::request;
 use crate::programs::{output_of, python_program};
 use crate::resp::{Reply, Resp, check};
@@ -292,7 +292,7 @@ fn collections_survive_a_restart_a_backup_and_an_export() {
 fn celery_and_a_replicated_cache_lose_nothing_when_a_node_is_killed() {
     let Some(python) = python_program("python") else { return };
     let temp = TempDir::new();
-    let cluster = Cluster::start_with(&temp.path, 3, &["--set", "cluster.shards=4"]);
+    let cluster = Cluster::start_with(&temp.path, 3, &["--set", "cluster.shards=4", SPREAD_CACHE]);
     let client = &mut cluster.connect(1);
     check(client, "SELECT shared", "OK");
     wait_until("the replicas are in sync", || client.ask("WAIT 1 100") == Reply::Integer(1));

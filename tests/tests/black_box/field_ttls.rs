@@ -1,7 +1,7 @@
 //! Expired fields are freed in every mode, also by a node that did not set their TTLs.
 
 use crate::binary::{TempDir, signal};
-use crate::cluster::{Cluster, wait_until};
+use crate::cluster::{Cluster, SPREAD_CACHE, wait_until};
 use crate::primary_replica::{select, wait_until_settled};
 use crate::resp::{Reply, Resp, check, words};
 use crate::scripts::create;
@@ -64,7 +64,7 @@ fn fields_expire_after_a_restart() {
 #[ignore = "ci"]
 fn fields_expire_after_a_failover() {
     let dir = TempDir::new();
-    let cluster = Cluster::start(&dir.path, 3);
+    let cluster = Cluster::start_with(&dir.path, 3, &[SPREAD_CACHE]);
     let mut clients = ["shared", "default"].map(|it| select(&cluster, 2, it));
     wait_until_settled(&mut clients[0]);
     for client in &mut clients {

@@ -3,7 +3,7 @@
 use std::thread;
 
 use crate::binary::TempDir;
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, SPREAD_CACHE};
 use crate::resp::{Reply, Resp, check};
 use crate::scripts::eval;
 use crate::standalone::Standalone;
@@ -22,8 +22,11 @@ fn load(client: &mut Resp, script: &str) -> String {
 #[ignore = "ci"]
 fn scripts_work_across_three_nodes() {
     let temp = TempDir::new();
-    let cluster =
-        Cluster::start_with(&temp.path, 3, &["--set=cluster.shards=16", "--set=listen.redis=null"]);
+    let cluster = Cluster::start_with(
+        &temp.path,
+        3,
+        &["--set=cluster.shards=16", "--set=listen.redis=null", SPREAD_CACHE],
+    );
     for claim in [
         each_script_sees_a_later_time_than_the_one_before,
         scripts_of_one_transaction_share_their_text_but_not_their_time,

@@ -83,7 +83,7 @@ fn failover_keeps_the_data_and_a_restarted_node_is_refilled() {
     let mut client = select(&cluster, 3, "shared");
     wait_until_settled(&mut client);
     write_all(&mut client, "first");
-    create(&cluster, "fast REPLICATION primary-replica ACKS async");
+    create(&cluster, "fast REPLICATION primary-replica SHARDS 32 ACKS async");
     let mut fast = select(&cluster, 3, "fast");
     wait_until_settled(&mut fast);
     write_all(&mut fast, "unconfirmed");
@@ -152,7 +152,7 @@ fn commands_and_budgets_work_across_three_nodes() {
 }
 
 fn a_full_replica_without_eviction_keeps_every_acknowledged_key(cluster: &Cluster) {
-    create(cluster, "kept REPLICATION primary-replica EVICTION none MEMORY-MAX 65536");
+    create(cluster, "kept REPLICATION primary-replica SHARDS 32 EVICTION none MEMORY-MAX 65536");
     let mut client = select(cluster, 1, "kept");
     wait_until_settled(&mut client);
     let written = for_all_keys(&mut client, &format!("SET {{}} {}", "v".repeat(1_000)));
@@ -178,7 +178,7 @@ fn keys_survive_drain_and_balance() {
         assert_eq!(result.code, Some(0), "{}", result.err);
     };
     // With one copy, a key survives only if it is moved.
-    create(&cluster, "single REPLICATION primary-replica REPLICAS 1");
+    create(&cluster, "single REPLICATION primary-replica SHARDS 32 REPLICAS 1");
     let mut clients = ["shared", "single"].map(|keyspace| select(&cluster, 1, keyspace));
     wait_until_settled(&mut clients[0]);
     clients.iter_mut().for_each(|client| write_all(client, "value"));
@@ -207,8 +207,8 @@ fn keys_survive_drain_and_balance() {
 fn a_rolling_restart_keeps_hot_keys_and_shards_with_one_copy() {
     let dir = TempDir::new();
     let cluster = Cluster::start_small(&dir.path, 3);
-    create(&cluster, "single REPLICATION primary-replica REPLICAS 1");
-    create(&cluster, "full REPLICATION primary-replica MEMORY-MAX 4194304");
+    create(&cluster, "single REPLICATION primary-replica SHARDS 32 REPLICAS 1");
+    create(&cluster, "full REPLICATION primary-replica SHARDS 32 MEMORY-MAX 4194304");
     let mut client = select(&cluster, 1, "full");
     let value = "v".repeat(500);
     wait_until_settled(&mut client);
@@ -259,7 +259,7 @@ fn a_watch_does_not_survive_a_change_of_the_primary() {
 }
 
 fn every_node_answers_commands_over_many_shards(cluster: &Cluster) {
-    create(cluster, "fast REPLICATION primary-replica ACKS async DEFAULT-TTL-MS 500000");
+    create(cluster, "fast REPLICATION primary-replica SHARDS 32 ACKS async DEFAULT-TTL-MS 500000");
     let [mut first, mut second] = [1, 2].map(|node| select(cluster, node, "fast"));
     write_all(&mut first, "1");
     assert_eq!(for_all_keys(&mut second, "INCR {}"), vec![Reply::Integer(2); KEY_COUNT]);

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use crate::binary::{TempDir, run, signal};
-use crate::cluster::{Cluster, wait_until};
+use crate::cluster::{Cluster, SPREAD_CACHE, wait_until};
 use crate::primary_replica::{restart, select, wait_until_settled};
 use crate::resp::{Reply, Resp, check};
 use crate::scripts::eval;
@@ -39,7 +39,7 @@ pub(crate) fn redirect_tracking(tracker: &mut Resp, subscriber: &mut Resp, optio
 #[ignore = "ci"]
 fn notifications_and_messages_reach_another_node() {
     let temp = TempDir::new();
-    let cluster = Cluster::start(&temp.path, 3);
+    let cluster = Cluster::start_with(&temp.path, 3, &[SPREAD_CACHE]);
     an_expiry_on_any_node_is_notified_once(&cluster);
     wait_until("the pattern subscriber is forgotten", || {
         cluster.connect(1).ask("PUBLISH news m") == Reply::Integer(0)

@@ -1,7 +1,7 @@
 //! The order of blocked clients and of their keys across nodes.
 
 use crate::binary::{TempDir, signal};
-use crate::cluster::{Cluster, wait_until};
+use crate::cluster::{Cluster, SPREAD_CACHE, wait_until};
 use crate::collections::wait_for_blocked;
 use crate::http;
 use crate::primary_replica::{select, wait_until_settled};
@@ -24,7 +24,7 @@ fn block_six(cluster: &Cluster, keyspace: &str, command: &str) -> [Resp; 6] {
 #[ignore = "ci"]
 fn clients_of_all_nodes_are_served_by_arrival_and_from_their_first_key() {
     let dir = TempDir::new();
-    let cluster = Cluster::start_with(&dir.path, 3, &["--set", "cluster.shards=4"]);
+    let cluster = Cluster::start_with(&dir.path, 3, &["--set", "cluster.shards=4", SPREAD_CACHE]);
     wait_until_settled(&mut select(&cluster, 1, "shared"));
     for keyspace in ["default", "shared"] {
         let producer = &mut select(&cluster, 1, keyspace);

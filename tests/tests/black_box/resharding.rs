@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use crate::binary::{TempDir, run};
 use crate::cluster::{Cluster, wait_until};
 use crate::http;
-use crate::primary_replica::{select, wait_until_settled};
+use crate::primary_replica::select;
 use crate::resp::{Reply, Resp, check, words};
 use crate::zones::administer;
 
@@ -72,7 +72,7 @@ fn a_cache_splits_and_merges_under_load_and_through_a_crash() {
     let dir = TempDir::new();
     let cluster = Cluster::start_with(&dir.path, 3, &["--set=cluster.shards=1"]);
     let mut client = select(&cluster, 1, "shared");
-    wait_until_settled(&mut client);
+    wait_until("a replica is in sync", || client.ask("WAIT 1 100") == Reply::Integer(1));
     fill(&mut client);
     let mut blocked = select(&cluster, 2, "shared");
     blocked.send("BLPOP jobs 0");
@@ -84,7 +84,7 @@ fn a_cache_splits_and_merges_under_load_and_through_a_crash() {
             scope.spawn(move || use_until_stopped(client, node, is_stopped));
         }
         let operator = scope.spawn(|| {
-            [1, 4, 3].into_iter().for_each(|count| reshard(&cluster, count));
+            [32, 1, 4, 3].into_iter().for_each(|count| reshard(&cluster, count));
             check(&mut cluster.connect(1), "EVENKEEL KEYSPACE ALTER shared SHARDS 12", "OK");
             wait_until("all copies are in sync", || {
                 select(&cluster, 1, "shared").ask("WAIT 1 100") == Reply::Integer(1)
@@ -116,4 +116,33 @@ fn a_cache_splits_and_merges_under_load_and_through_a_crash() {
         let refused = run(&["keyspace", "alter", keyspace, "--shards", count, &address]);
         assert!(refused.err.contains(cause), "{}", refused.err);
     }
+}
+
+#[test]
+#[ignore = "ci"]
+fn a_default_cache_has_one_shard_until_it_needs_the_memory_of_the_third_node() {
+    let dir = TempDir::new();
+    let arguments = ["--set=cluster.shards=1", "--set=keyspaces.shared.memory_max=8MiB"];
+    let cluster = Cluster::start_with(&dir.path, 3, &arguments);
+    let port = cluster.port_of(1);
+    administer(port, &["cluster", "rebalancer", "set", "--delay=1s"]);
+    let status =
+        || String::from_utf8(run(&["status", &format!("--address=127.0.0.1:{port}")]).out).unwrap();
+    let shown = || administer(port, &["keyspace", "show", "shared"]);
+    assert_eq!(shown()["shards"], 1);
+    assert!(status().contains("`shared` has not split, because"), "{}", status());
+
+    let mut client = select(&cluster, 1, "shared");
+    let value = "v".repeat(1_000);
+    let mut fill = |count: usize| {
+        client.ask_all((0..count).map(|key| format!("SET key:{key} {value}")));
+        let Reply::Integer(kept) = client.ask("DBSIZE") else { panic!("no size") };
+        kept
+    };
+    let on_two_nodes = fill(9_000);
+
+    // Three nodes hold half as much again.
+    wait_until("the third node is used", || on_two_nodes * 5 / 4 < fill(12_000));
+    assert_eq!(shown()["shards"], 3);
+    assert!(status().contains("`shared` has split, because it would have evicted"), "{}", status());
 }

@@ -1,7 +1,7 @@
 //! The limits of scripts, and their use with other features. The differential test checks replies.
 
 use crate::binary::TempDir;
-use crate::cluster::{Cluster, wait_until};
+use crate::cluster::{Cluster, SPREAD_CACHE, wait_until};
 use crate::resp::{Reply, Resp, check};
 use crate::standalone::Standalone;
 
@@ -103,7 +103,7 @@ fn a_script_finds_undeclared_keys_on_disk() {
 #[ignore = "ci"]
 fn the_undeclared_writes_of_a_script_survive_a_failover() {
     let temp = TempDir::new();
-    let cluster = Cluster::start_with(&temp.path, 3, &["--set", "cluster.shards=4"]);
+    let cluster = Cluster::start_with(&temp.path, 3, &["--set", "cluster.shards=4", SPREAD_CACHE]);
     let client = &mut cluster.connect(1);
     check(client, "SELECT shared", "OK");
     wait_until("the replicas are in sync", || client.ask("WAIT 1 100") == Reply::Integer(1));

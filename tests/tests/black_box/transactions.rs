@@ -38,7 +38,7 @@ fn commands_watches_and_scripts_span_shards_and_ranges() {
     let client = &mut node.connect();
     let other = &mut node.connect();
     create(client, "ranges", "raft DEFAULT-TTL-MS 900000 PARTITIONER range SPLIT-AT b c");
-    create(client, "cached", "primary-replica REPLICAS 1 DEFAULT-TTL-MS 900000");
+    create(client, "cached", "primary-replica SHARDS 32 REPLICAS 1 DEFAULT-TTL-MS 900000");
     for (keyspace, has_default_ttl) in [("default", 0), ("ranges", 1), ("cached", 1)] {
         check(client, &format!("SELECT {keyspace}"), "OK");
         check(other, &format!("SELECT {keyspace}"), "OK");

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use crate::binary::{Process, TempDir, any_file_contains, evenkeel, incompressible, run, signal};
 use crate::bulk_work::member;
-use crate::cluster::{Cluster, SMALL_CLUSTER, free_ports};
+use crate::cluster::{Cluster, SMALL_CLUSTER, SPREAD_CACHE, free_ports};
 use crate::resp::{Reply, Resp, check, words};
 use crate::serve::{serve, wait_until_serving};
 use crate::upgrade::restart;
@@ -96,7 +96,7 @@ fn ctrl_c_and_up_keep_every_type_and_ttl_in_shared_and_in_a_new_local_keyspace()
     ];
     for nodes in [1, 3] {
         let temp = TempDir::new();
-        let arguments = [&SMALL_CLUSTER[..], &["--keyspace", "shared"]].concat();
+        let arguments = [&SMALL_CLUSTER[..], &["--keyspace", "shared", SPREAD_CACHE]].concat();
         let start = || Cluster::start_with(&temp.path.join("cluster"), nodes, &arguments);
         let read_all = |resp: &mut Resp| {
             let keys = resp.ask_all((0..KEY_COUNT).map(|key| format!("GET {key}")));

@@ -7,6 +7,8 @@ use std::path::{Path, PathBuf};
 
 use evenkeel_engine::disk::Backend;
 use evenkeel_engine::store::EvictionPolicy;
+use evenkeel_node::api::keyspace_limits::PRIMARY_REPLICA_SHARD_COUNT_DEFAULT;
+use evenkeel_node::api::{self, SHARED_NAME};
 use evenkeel_node::config::{Endpoint, NodeProfile, ONE_SHARD_FILE, SHARD_COUNT_DEFAULT};
 use serde::{Deserialize, Serialize};
 use yaml_serde::Value;
@@ -188,7 +190,7 @@ pub(crate) enum WhenFull {
     Evict,
 }
 
-impl From<WhenFull> for evenkeel_node::api::WhenFull {
+impl From<WhenFull> for api::WhenFull {
     fn from(setting: WhenFull) -> Self {
         match setting {
             WhenFull::Refuse => Self::Refuse,
@@ -348,6 +350,21 @@ impl Storage {
 }
 
 impl Config {
+    /// Returns the settings that `shared` gets in a new cluster, unless those are the defaults. Redirected
+    /// clients use all nodes, so it is spread for them.
+    pub(crate) fn shared_settings(&self) -> Option<keyspace_settings::Settings> {
+        let mut declared = self.keyspaces.declared.0.get(SHARED_NAME).cloned();
+        if self.cluster.mode == Mode::Redirect {
+            let settings = declared.get_or_insert_default();
+            if settings.replication.is_none_or(|mode| mode == api::Mode::PrimaryReplica)
+                && settings.partitioner.is_none()
+            {
+                settings.shards.get_or_insert(PRIMARY_REPLICA_SHARD_COUNT_DEFAULT);
+            }
+        }
+        declared
+    }
+
     /// Applies `file` (name and contents) and then `overrides` to the defaults, and validates the
     /// result.
     pub(crate) fn load(

@@ -258,6 +258,7 @@ fn definition(entry: &KeyspaceEntry) -> Keyspace {
     .with_options(entry.ttl_jitter_percent, entry.is_ordered)
     .with_eviction(entry.when_full == WhenFull::Evict)
     .with_leaders(entry.leaders.name())
+    .with_auto_shards(entry.resharding.is_auto)
 }
 
 fn format_text(report: &Report) -> String {

@@ -72,8 +72,8 @@ pub(crate) enum KeyspaceCommand {
         #[command(flatten)]
         settings: Alterable,
         /// Number of shards of a primary-replica keyspace, 1 to 256. It splits or merges while it
-        /// serves, and the command waits for that.
-        #[arg(long, value_name = "N", value_parser = keyspace_settings::shards)]
+        /// serves, and the command waits for that. With auto, it keeps its shards and splits when needed.
+        #[arg(long, value_name = "N|auto", value_parser = keyspace_settings::shards)]
         shards: Option<u16>,
         /// For `default` and `cache`: return the other settings to each node's configuration.
         #[arg(long)]
@@ -331,9 +331,7 @@ fn format_details(Details { keyspace, placement, ranges }: &Details<'_>) -> Stri
             keyspace.altered.join(", ")
         ));
     }
-    if let Some(count) = keyspace.target_shards {
-        text.push_str(&format!("the number of shards is changing to {count}\n"));
-    }
+    text.extend(keyspace.explain_shards());
     if keyspace.is_cache_on_disk() {
         text.push_str("a cache on disk: evicts its oldest keys when it is full\n");
     }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use evenkeel_client::Denial;
+use evenkeel_node::api::keyspace_limits::SHARDS_AUTO;
 use evenkeel_node::api::redis_port::{is_database, split_name};
 use evenkeel_node::api::{KEYSPACE_NAMES, Mode, WhenFull, printable};
 use evenkeel_wire::reply::Reply;
@@ -31,6 +32,10 @@ pub(crate) struct Keyspace {
     pub shards_with_leader: u16,
     /// The number of shards that was requested, until the keyspace has it.
     pub target_shards: Option<u64>,
+    /// The rebalancer splits the keyspace when more shards are of use.
+    pub shards_auto: bool,
+    /// Why a cache has split or has not, as a predicate that follows its name.
+    pub shards_explanation: Option<String>,
     /// The budget on each node.
     pub memory_bytes_max: u64,
     /// The keyspace has no budget, and `memory_bytes_max` is the most that it can get.
@@ -114,6 +119,16 @@ impl Keyspace {
         self.replication.parse().is_ok_and(Mode::uses_consensus)
     }
 
+    /// Returns a line that says why a cache has split or has not, or how it is changing.
+    pub(crate) fn explain_shards(&self) -> Option<String> {
+        let change = self.target_shards.map(|count| format!("is changing to {count} shards"));
+        Some(format!(
+            "`{}` {}.\n",
+            self.name,
+            change.as_ref().or(self.shards_explanation.as_ref())?
+        ))
+    }
+
     /// Returns the number of shards that need a leader or a primary and have none.
     pub(crate) fn shards_without_leader(&self) -> u16 {
         if self.is(Mode::MultiMaster) {
@@ -129,7 +144,7 @@ impl Keyspace {
         Settings {
             replication: self.replication.parse().ok(),
             number: Some(self.number),
-            shards: has_shards.then_some(self.shards),
+            shards: has_shards.then_some(if self.shards_auto { SHARDS_AUTO } else { self.shards }),
             ordered: Some(self.ordered),
             conflicts: self.conflicts.as_ref().and_then(|name| name.parse().ok()),
             partitioner: self.partitioner.as_ref().and_then(|name| name.parse().ok()),
@@ -225,6 +240,8 @@ pub(crate) fn parse(reply: &Reply) -> Vec<Keyspace> {
         shards: number(reply, "shards"),
         shards_with_leader: number(reply, "shards_with_leader"),
         target_shards: optional_number(reply, "target_shards"),
+        shards_auto: number::<u8>(reply, "shards_auto") == 1,
+        shards_explanation: optional(reply, "shards_explanation"),
         memory_bytes_max: number(reply, "memory_max"),
         memory_auto: number::<u8>(reply, "memory_auto") == 1,
         memory_pool_bytes: optional_number(reply, "memory_pool_here"),

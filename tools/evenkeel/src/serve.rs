@@ -15,7 +15,6 @@ use evenkeel_engine::keys::{Encryption, Seed};
 use evenkeel_engine::limits::{LOG_SEGMENT_COUNT, segment_size_for};
 use evenkeel_gateway::gateway::{Gateway, GatewayConfig};
 use evenkeel_gateway::limits::Limits;
-use evenkeel_node::api::SHARED_NAME;
 use evenkeel_node::config::{
     CacheDisk, ClusterConfig, ClusterMode, HISTORY_MAX, NodeConfig, PipelineOrdering,
     ProcessMemory, RETAINED_MAX, StartOptions, WarmRestartOptions,
@@ -257,10 +256,7 @@ async fn start(
         if !node.is_new() && node.is_only_server() {
             sleep(LISTENING_TIME).await;
         }
-        if node.is_new()
-            && member.number == 0
-            && config.keyspaces.declared.0.contains_key(SHARED_NAME)
-        {
+        if node.is_new() && member.number == 0 && config.shared_settings().is_some() {
             // Before any client can write to a keyspace that may be replaced.
             let declared = Box::pin(keyspaces::declare_shared(&node, config));
             let _or_later = timeout(DECLARATION_WAIT_MAX, declared).await;

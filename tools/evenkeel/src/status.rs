@@ -508,6 +508,7 @@ fn write_keyspaces(text: &mut String, status: &ClusterStatus) {
     }
 
     write_table(text, &table);
+    text.extend(status.keyspaces.iter().filter_map(Keyspace::explain_shards));
     if omitted_shard_count != 0 {
         text.push_str(&format!(
             "Empty Redis databases have another {omitted_shard_count} shards.\n"

@@ -14,6 +14,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::ops::Range;
 
+pub use self::auto_shards::{SHARDS_AUTO, SplitCause};
 use self::built_in::AlteredSettings;
 pub use self::command::{CatalogCommand, Change};
 pub use self::error::CatalogError;
@@ -35,6 +36,7 @@ use super::slots::SlotLayout;
 use super::{MapError, NAME_SIZE_MAX, NodeInfo, PlacementMap, VOTER_COUNT_MAX};
 use crate::consensus::{Configuration, ReplicaId};
 
+mod auto_shards;
 pub mod built_in;
 mod codec;
 mod command;

@@ -9,10 +9,11 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
 use self::goal::Goal;
+pub use self::splits::{Memory, SplitObstacle};
 pub use self::traffic::{Home, Load, Traffic};
 use self::view::{ShardView, View};
 use super::PlacementMap;
-use super::catalog::{KeyspaceId, ShardId};
+use super::catalog::{KeyspaceEntry, KeyspaceId, ShardId};
 use super::plan::{ShardLeader, spread_leaders_by_weight};
 use super::planner::{Layout, Planner};
 use crate::consensus::{Configuration, ReplicaId};
@@ -20,6 +21,7 @@ use crate::probes::Probe;
 
 mod goal;
 mod homes;
+mod splits;
 #[cfg(test)]
 mod tests;
 mod traffic;
@@ -57,6 +59,10 @@ pub struct Observed {
     pub homes: BTreeMap<KeyspaceId, Home>,
     /// Whether a client of any member subscribes to keyspace notifications.
     pub has_event_subscribers: bool,
+    /// Whether clients are redirected to the leaders.
+    pub redirects: bool,
+    /// How full the caches are.
+    pub memory: Memory,
 }
 
 /// The changes to make now, and the work that remains.
@@ -68,6 +74,10 @@ pub struct Step {
     pub leaders: Vec<(ShardId, ReplicaId)>,
     /// The new preferred primaries.
     pub primaries: Vec<(ShardId, ReplicaId)>,
+    /// The new entry of a cache that begins to split.
+    pub split: Option<KeyspaceEntry>,
+    /// The caches that could use more shards and do not get them.
+    pub unsplit: Vec<(KeyspaceId, SplitObstacle)>,
     /// The number of shards that are already moving.
     pub moving: usize,
     /// The number of shards that will move or get another leader, including those above.
@@ -128,11 +138,22 @@ impl Scheduler {
 
         match observed.is_stable {
             true => step,
-            false => Step { moves: Vec::new(), leaders: Vec::new(), primaries: Vec::new(), ..step },
+            false => Step {
+                moves: Vec::new(),
+                leaders: Vec::new(),
+                primaries: Vec::new(),
+                split: None,
+                ..step
+            },
         }
     }
 
     fn plan_placement(&mut self, view: &View<'_>, step: &mut Step) {
+        splits::plan(view, step);
+        if step.split.is_some() {
+            return;
+        }
+
         let transfer_count = step.pending;
         homes::plan_copies(view, step);
         if step.pending == transfer_count {

@@ -136,7 +136,8 @@ export async function createKeyspace() {
 /** @param {Keyspace} keyspace */
 export async function alterKeyspace(keyspace) {
   const { name, replication, partitioner } = keyspace;
-  const wanted = { ...keyspace, shards: keyspace.target_shards ?? keyspace.shards };
+  const shards = keyspace.shards_auto ? 0 : (keyspace.target_shards ?? keyspace.shards);
+  const wanted = { ...keyspace, shards };
   const eviction = evictionFields(replication, keyspace);
   const shown = settings(select([]), eviction, wanted)
     .filter((it) => !it.isFixed && applies(it, replication, partitioner ?? ""))
@@ -272,11 +273,7 @@ function settings(partitioner, eviction, keyspace) {
       modes: SHARDED,
       isFixed: true,
     },
-    {
-      ...number("shards", "Shards", 256, keyspace ? RESHARDING_HINT : SHARDS_HINT),
-      partitioners: HASH_PARTITIONERS,
-      isFixed: keyspace?.replication !== "primary-replica",
-    },
+    shardsSetting(keyspace),
     ...rangeSettings(keyspace),
     {
       name: "memory_max_bytes",
@@ -293,6 +290,29 @@ function settings(partitioner, eviction, keyspace) {
     orderSetting(),
     ...replicationSettings(keyspace),
   ];
+}
+
+/**
+ * @param {Keyspace} [keyspace] Supplies the initial value.
+ * @returns {Setting}
+ */
+function shardsSetting(keyspace) {
+  const control = input({
+    type: "number",
+    min: 1,
+    max: 256,
+    placeholder: keyspace ? "Automatic" : "Default",
+    value: keyspace?.shards || undefined,
+  });
+  const empty = keyspace ? 0 : null;
+  return {
+    name: "shards",
+    element: field("Shards", control, keyspace ? RESHARDING_HINT : SHARDS_HINT),
+    read: () => (control.value === "" ? empty : control.valueAsNumber),
+    modes: SHARDED,
+    partitioners: HASH_PARTITIONERS,
+    isFixed: keyspace?.replication !== "primary-replica",
+  };
 }
 
 /**
@@ -478,7 +498,7 @@ function orderSetting() {
 
 /** @param {Keyspace} [keyspace] Supplies the initial values. */
 function builders(keyspace) {
-  /** @type {(name: "replicas" | "shards", label: string, max: number, hint: string) => Setting} */
+  /** @type {(name: "replicas", label: string, max: number, hint: string) => Setting} */
   const number = (name, label, max, hint) => {
     const control = input({
       type: "number",

@@ -157,11 +157,13 @@ function replicationCell({ replication, acks, conflicts, consistency }) {
 }
 
 /** @param {Keyspace} keyspace */
-function shardsCell({ name, shards, target_shards: target, partitioner }) {
+function shardsCell(keyspace) {
+  const { name, shards, target_shards: target, shards_explanation: why, partitioner } = keyspace;
   if (shards === 0) return NONE;
   const attributes = {
     href: link("nodes", { keyspace: name }),
     "aria-label": `${shards} shards of ${name}`,
+    ...(why && { title: `${name} ${why}` }),
   };
   return [
     allows("monitor") ? h("a", attributes, integer(shards)) : integer(shards),

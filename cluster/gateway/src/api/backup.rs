@@ -373,7 +373,11 @@ fn define(info: &KeyspaceInfo) -> Option<Keyspace> {
     .with_split_size(info.split_size)
     .with_options(info.ttl_jitter_percent, info.is_ordered)
     .with_eviction(info.when_full == Some(WhenFull::Evict));
-    Some(keyspace.with_leaders(info.leaders.unwrap_or_default().name()))
+    Some(
+        keyspace
+            .with_leaders(info.leaders.unwrap_or_default().name())
+            .with_auto_shards(info.has_auto_shards),
+    )
 }
 
 /// Returns the siblings of a key as a backup holds them.

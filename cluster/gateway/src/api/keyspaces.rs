@@ -34,6 +34,10 @@ pub(crate) struct Keyspace {
     pub(crate) shards: usize,
     /// The number of shards that was requested, until the keyspace has it.
     pub(crate) target_shards: Option<u16>,
+    /// True if the rebalancer splits the keyspace when more shards are of use.
+    pub(crate) shards_auto: bool,
+    /// Why a cache has split or has not, as a predicate that follows its name.
+    pub(crate) shards_explanation: Option<String>,
     /// The memory budget on each node.
     pub(crate) memory_max_bytes: u64,
     /// True if the keyspace has no budget of its own. `memory_max_bytes` is then the most that it can get.
@@ -87,7 +91,7 @@ pub(crate) struct KeyspaceSettings {
     /// The number of copies of each shard.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) replicas: Option<u8>,
-    /// The number of shards. Only a primary-replica keyspace can change it, and does so after the update.
+    /// The number of shards. Only a primary-replica keyspace can change it, which follows the update, or have 0 for automatic shards.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) shards: Option<u16>,
     /// The memory budget on each node, or 0 to share the node's memory with other keyspaces.
@@ -302,6 +306,8 @@ fn describe(info: &KeyspaceInfo) -> Keyspace {
         replicas: info.replicas,
         shards: info.shards.len(),
         target_shards: info.shard_count_target,
+        shards_auto: info.has_auto_shards,
+        shards_explanation: info.shards_explanation.clone(),
         memory_max_bytes: info.status.bytes_max,
         memory_auto: !info.has_budget,
         eviction: info.status.eviction,

@@ -4,7 +4,9 @@ use std::rc::Rc;
 use std::str::FromStr;
 
 use bytes::Bytes;
-use evenkeel_node::api::keyspace_limits::{MEMORY_AUTO, RANGE_COUNT_MAX, SPLIT_KEY_SIZE_MAX};
+use evenkeel_node::api::keyspace_limits::{
+    MEMORY_AUTO, RANGE_COUNT_MAX, SHARDS_AUTO, SPLIT_KEY_SIZE_MAX,
+};
 use evenkeel_node::api::{
     KeyspaceChange, KeyspaceInfo, KeyspaceOptions, KeyspaceShard, Mode, RangeInfo, printable,
 };
@@ -33,7 +35,7 @@ const USAGE: &[&str] = &[
     "ALTER <name> <option> <value> [<option> <value> ...]",
     "    Changes REPLICAS, MEMORY-MAX, EVICTION, DEFAULT-TTL-MS, TTL-JITTER-PERCENT, ACKS, CONSISTENCY,",
     "    WHEN-FULL, LEADERS or SPLIT-SIZE. With RESET yes, default or cache returns to the configuration.",
-    "    SHARDS begins to split or merge a primary-replica keyspace.",
+    "    SHARDS begins to split or merge a primary-replica keyspace. With auto, it splits when needed.",
     "DROP <name>",
     "    Deletes a keyspace with all of its keys.",
     "RANGES <name>",
@@ -273,6 +275,9 @@ fn options(
             "REPLICATION" => mode.replace(choice(value)?).is_some(),
             "NUMBER" => options.number.replace(number("NUMBER (2 to 255)", value)?).is_some(),
             "REPLICAS" => options.replicas.replace(number(&option, value)?).is_some(),
+            "SHARDS" if value.eq_ignore_ascii_case("auto") => {
+                options.shards.replace(SHARDS_AUTO).is_some()
+            }
             "SHARDS" => options.shards.replace(number(&option, value)?).is_some(),
             "MEMORY-MAX" if value.eq_ignore_ascii_case("auto") => {
                 options.memory_bytes_max.replace(MEMORY_AUTO).is_some()
@@ -389,6 +394,11 @@ fn fields(keyspace: &KeyspaceInfo, placement: Option<Reply>) -> Vec<(Reply, Repl
             (
                 "target_shards",
                 keyspace.shard_count_target.map_or(Reply::Null, |count| number(count.into())),
+            ),
+            ("shards_auto", number(keyspace.has_auto_shards.into())),
+            (
+                "shards_explanation",
+                keyspace.shards_explanation.as_ref().map_or(Reply::Null, Reply::bulk),
             ),
         ])
         .map(|(name, value)| (Reply::text(name), value))

@@ -195,6 +195,7 @@ pub(super) fn keyspace(keyspace: Keyspace) -> v1::Keyspace {
         node_keys: keyspace.node_keys,
         node_memory_bytes: keyspace.node_memory_bytes,
         target_shards: keyspace.target_shards.map_or(0, u32::from),
+        shards_auto: keyspace.shards_auto,
     }
 }
 

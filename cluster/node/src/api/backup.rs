@@ -20,8 +20,12 @@ fn initial_shared() -> Keyspace {
     }
 }
 
-/// Returns whether a keyspace is the `shared` of a new cluster, with or without a memory limit.
+/// Returns whether a keyspace is the `shared` of a new cluster, with or without a memory limit and
+/// automatic shards.
 pub fn is_initial_shared(keyspace: &Keyspace) -> bool {
-    *keyspace == initial_shared()
-        || *keyspace == Keyspace { memory_bytes_max: MEMORY_AUTO, ..initial_shared() }
+    let mut initial =
+        [false, true].into_iter().map(|is_auto| initial_shared().with_auto_shards(is_auto));
+    initial.any(|shared| {
+        *keyspace == shared || *keyspace == Keyspace { memory_bytes_max: MEMORY_AUTO, ..shared }
+    })
 }

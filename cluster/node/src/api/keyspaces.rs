@@ -17,7 +17,7 @@ pub mod keyspace_limits {
     };
     pub use evenkeel_core::placement::catalog::{
         DEFAULT_TTL_MS_MAX, MEMORY_BYTES_MIN, NUMBER_MIN, RANGE_COUNT_MAX, SHARD_COUNT_MAX,
-        SPLIT_KEY_SIZE_MAX, SPLIT_SIZE_MIN,
+        SHARDS_AUTO, SPLIT_KEY_SIZE_MAX, SPLIT_SIZE_MIN,
     };
     pub use evenkeel_core::placement::catalog::{MEMORY_AUTO, TTL_JITTER_PERCENT_MAX};
     pub use evenkeel_core::placement::{VOTER_COUNT_MAX, VOTER_COUNT_WANTED};
@@ -129,6 +129,10 @@ pub struct KeyspaceInfo {
     pub shards: Vec<KeyspaceShard>,
     /// The number of shards that was requested, until the keyspace has it.
     pub shard_count_target: Option<u16>,
+    /// Whether the rebalancer splits the keyspace when more shards are of use.
+    pub has_auto_shards: bool,
+    /// Why a cache has split or has not, as a predicate that follows its name.
+    pub shards_explanation: Option<String>,
     /// The memory budget, the eviction policy, and the keys and counters of this node.
     pub status: KeyspaceStatus,
 }
@@ -193,6 +197,8 @@ impl KeyspaceInfo {
             split_size: None,
             shards: Vec::new(),
             shard_count_target: None,
+            has_auto_shards: false,
+            shards_explanation: None,
             status,
         }
     }

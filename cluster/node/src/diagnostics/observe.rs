@@ -188,6 +188,7 @@ thread_local! {
     static IGNORED: RefCell<std::collections::BTreeSet<u32>> = RefCell::default();
     static IS_DEFAULT_ON_RAFT: Cell<bool> = const { Cell::new(false) };
     static INITIAL_VERSION: Cell<u32> = const { Cell::new(VERSION_SUPPORTED) };
+    static IS_SHARED_SPREAD: Cell<bool> = const { Cell::new(false) };
 }
 
 /// Makes this thread's nodes bootstrap at an older cluster version, as an earlier release would have.
@@ -198,6 +199,16 @@ pub fn set_initial_version(version: u32) {
 
 pub(crate) fn initial_version() -> u32 {
     if cfg!(feature = "planted-bugs") { INITIAL_VERSION.get() } else { VERSION_SUPPORTED }
+}
+
+/// Makes this thread's nodes bootstrap `shared` with many shards, as it is after a split or an upgrade.
+/// Has no effect without the feature `planted-bugs`.
+pub fn set_shared_spread(is_on: bool) {
+    IS_SHARED_SPREAD.set(is_on);
+}
+
+pub(crate) fn is_shared_spread() -> bool {
+    cfg!(feature = "planted-bugs") && IS_SHARED_SPREAD.get()
 }
 
 /// Makes this thread's nodes run the shards of `default` on Raft, so that every scenario can test it.

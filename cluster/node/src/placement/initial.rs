@@ -42,6 +42,7 @@ pub(crate) fn initial_map_at(
     })?;
     PlacementMap::initial(nodes.collect(), shard_count)
         .and_then(|map| map.starting_at(version))
+        .map(|map| if observe::is_shared_spread() { map } else { map.with_automatic_shared() })
         .map_err(|error| NodeError::Config { problem: error.to_string() })
 }
 

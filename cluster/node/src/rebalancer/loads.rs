@@ -1,6 +1,7 @@
-//! What this node's clients ask of each keyspace, from which the rebalancer chooses the homes.
+//! What this node's clients ask of each keyspace, and how full its caches are. From that, the rebalancer chooses the
+//! homes and the splits.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
 use evenkeel_core::consensus::ReplicaId;
@@ -10,12 +11,16 @@ use evenkeel_wire::peer::membership::{KeyspaceLoad, Readiness};
 use crate::api::{ClientLoad, KEYSPACE_DEFAULT};
 use crate::cache::MemoryKeyspaces;
 use crate::config::ClusterMode;
-use crate::context::{DEFAULT_ID, NodeContext};
+use crate::context::{DEFAULT_ID, NodeContext, now};
 use crate::health::PeerHealth;
 use crate::placement::Placement;
 
 /// A smaller copy of a cache moves in about a second, so it need not wait for the rebalancer's delay.
 const LARGE_BYTES_MIN: u64 = 64 * 1024 * 1024;
+/// A cache counts as nearly full from this share of its limit on. If it grows fast, it does from half of that.
+const FULL_PERCENT: u64 = 90;
+/// About this long passes until a split has made room.
+const SPLIT_TIME_US: u64 = 10_000_000;
 
 #[derive(evenkeel_derive::Tables)]
 pub(crate) struct Loads {
@@ -24,6 +29,8 @@ pub(crate) struct Loads {
     memory_keyspaces: Rc<MemoryKeyspaces>,
     peer_health: Rc<PeerHealth>,
     own: RefCell<ClientLoad>,
+    /// The memory of all caches at the last report, and its time.
+    last_usage: Cell<(u64, u64)>,
 }
 
 impl Loads {
@@ -39,6 +46,7 @@ impl Loads {
             memory_keyspaces: Rc::clone(memory_keyspaces),
             peer_health: Rc::clone(peer_health),
             own: RefCell::default(),
+            last_usage: Cell::default(),
         }
     }
 
@@ -49,6 +57,7 @@ impl Loads {
     pub(super) fn add_to(&self, readiness: &mut Readiness) {
         let own = self.own.borrow();
         readiness.has_event_subscribers = own.has_event_subscribers;
+        self.add_memory(readiness);
         if self.redirects() {
             return;
         }
@@ -68,6 +77,34 @@ impl Loads {
         }
     }
 
+    fn add_memory(&self, readiness: &mut Readiness) {
+        let caches = self.memory_keyspaces.all();
+        let total: u64 = caches.iter().map(|(_, cache)| cache.store().bytes_used()).sum();
+        let now_us = now().0;
+        let (last_total, last_us) = self.last_usage.replace((total, now_us));
+        let growth = total.saturating_sub(last_total).saturating_mul(SPLIT_TIME_US)
+            / (now_us - last_us).max(1);
+
+        let is_nearly_full = |bytes: u64, limit: u64| {
+            let threshold = limit / 100 * FULL_PERCENT;
+            threshold / 2 <= bytes && threshold <= bytes.saturating_add(growth)
+        };
+        let settings = self.context.settings();
+        let is_pool_full = settings.pool_bytes().is_some_and(|pool| is_nearly_full(total, pool));
+        readiness.lacks_memory = is_pool_full;
+
+        for (id, cache) in caches {
+            let Some(id) = id else { continue };
+            let bytes = cache.store().bytes_used();
+            // Splitting a small part of a full pool would free little.
+            let fills_pool = total < 4 * bytes
+                && (is_pool_full || cache.is_pool_short() && cache.store().stats().evicted != 0);
+            if fills_pool || is_nearly_full(bytes, settings.memory_bytes_max(&settings.of(id))) {
+                readiness.nearly_full_caches.push(id.0.into());
+            }
+        }
+    }
+
     /// Returns the member that Sentinel names.
     pub(super) fn master(&self) -> Option<ReplicaId> {
         let map = self.placement.map();
@@ -78,7 +115,7 @@ impl Loads {
     }
 
     /// In redirect mode, the clients follow the leaders.
-    fn redirects(&self) -> bool {
+    pub(super) fn redirects(&self) -> bool {
         self.context.config().mode == ClusterMode::Redirect
     }
 }

@@ -111,6 +111,8 @@ impl Rebalancer {
             );
             term.observed.partly_connected = self.reports.partly_connected();
             term.observed.has_event_subscribers = self.reports.has_event_subscribers();
+            term.observed.redirects = self.reports.loads.redirects();
+            term.observed.memory = self.reports.memory();
             let loads = self.reports.keyspace_loads();
             let master = self.reports.loads.master();
             term.traffic.update(&map, now().0, &loads, master, &mut term.observed);

@@ -2,7 +2,7 @@
 
 use evenkeel_core::consensus::ReplicaId;
 use evenkeel_core::placement::PlacementMap;
-use evenkeel_core::placement::rebalance::{MemberState, Observed, Step};
+use evenkeel_core::placement::rebalance::{MemberState, Observed, SplitObstacle, Step};
 use evenkeel_wire::peer::membership::Progress;
 
 use super::members::MemberTimers;
@@ -21,6 +21,11 @@ pub(super) fn describe(
         state: state.name().to_owned(),
         message,
         moving: step.moving as u64,
+        unsplit: step
+            .unsplit
+            .iter()
+            .map(|(id, obstacle)| (id.0.into(), explain_unsplit(*obstacle).to_owned()))
+            .collect(),
         ..Progress::default()
     };
     // Shards that only wait for an election or for a new member's first report are not blocked.
@@ -98,6 +103,22 @@ fn explain(
                 names(map, &lost)
             ),
         )
+    }
+}
+
+fn explain_unsplit(obstacle: SplitObstacle) -> &'static str {
+    match obstacle {
+        SplitObstacle::FixedCount => {
+            "is nearly full while another node has room, but splits only after `evenkeel keyspace \
+             alter` with `--shards auto` or a number"
+        }
+        SplitObstacle::NoRoom => {
+            "is nearly full, but does not split, because no other node has room"
+        }
+        SplitObstacle::Subscribers => {
+            "could use more shards, but a split would disconnect the subscribers of keyspace \
+             notifications: `evenkeel keyspace alter` with `--shards` does it anyway"
+        }
     }
 }
 

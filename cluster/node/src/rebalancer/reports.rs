@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use evenkeel_core::consensus::ReplicaId;
-use evenkeel_core::placement::catalog::KeyspaceId;
-use evenkeel_core::placement::rebalance::{Load, MemberState};
+use evenkeel_core::placement::catalog::{KeyspaceEntry, KeyspaceId};
+use evenkeel_core::placement::rebalance::{Load, MemberState, Memory};
 use evenkeel_runtime as runtime;
 use evenkeel_wire::peer::membership::{Message, Progress, Readiness};
 
@@ -106,6 +106,24 @@ impl RebalancerReports {
         RebalancerStatus { state, message: one_line(message), moving, pending, blocked, settings }
     }
 
+    /// Says why a cache has split, or why it has not.
+    pub(crate) fn explain_shards(&self, entry: &KeyspaceEntry) -> Option<String> {
+        let progress = self.progress.borrow();
+        let obstacle =
+            progress.as_ref().and_then(|(report, _)| report.unsplit.get(&entry.id.0.into()));
+        let rebalancing = self.placement.map().catalog().rebalancing().clone();
+
+        Some(match (obstacle, entry.resharding.cause) {
+            (Some(obstacle), _) => one_line(obstacle),
+            _ if !entry.resharding.is_auto => return None,
+            (None, Some(cause)) => format!("has split, because {}", cause.describe()),
+            _ if !rebalancing.is_enabled || rebalancing.is_paused => {
+                "does not split while the rebalancer is off or paused".to_owned()
+            }
+            _ => "has not split, because more shards would only cost CPU".to_owned(),
+        })
+    }
+
     /// Reports this node's readiness until the log is closed.
     pub(super) async fn run(self: Rc<Self>) {
         let mut backoff = StorageBackoff::default();
@@ -160,6 +178,16 @@ impl RebalancerReports {
             }));
         }
         loads
+    }
+
+    pub(super) fn memory(&self) -> Memory {
+        let mut memory = Memory::default();
+        for (member, (readiness, _)) in &*self.readiness.borrow() {
+            let ids = readiness.nearly_full_caches.iter().filter_map(|id| (*id).try_into().ok());
+            memory.nearly_full.extend(ids.map(|id| (KeyspaceId(id), *member)));
+            memory.without_room.extend(readiness.lacks_memory.then_some(*member));
+        }
+        memory
     }
 
     pub(super) fn has_event_subscribers(&self) -> bool {

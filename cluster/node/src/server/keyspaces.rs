@@ -277,6 +277,8 @@ impl Node {
             split_size: (entry.partitioner == Partitioner::Range).then_some(entry.split_size),
             shards,
             shard_count_target: entry.resharding.target,
+            has_auto_shards: entry.resharding.is_auto,
+            shards_explanation: self.rebalancer_reports.explain_shards(entry),
             ..describe(
                 self.context.settings(),
                 entry.number,

@@ -32,6 +32,8 @@ const MANIFEST_VERSION: u8 = 2;
 const ACCOUNTS_VERSION: u8 = 3;
 
 const PARTITIONER_DEFAULT: &str = "slots";
+/// A release without automatic shards restores such a cache with its default.
+const SHARD_COUNT_WITHOUT_AUTO: u16 = 32;
 
 /// The definition of a keyspace. The texts are those of `EVENKEEL KEYSPACE CREATE`.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -147,6 +149,16 @@ impl Keyspace {
     pub fn with_leaders(mut self, setting: &str) -> Keyspace {
         if !matches!(setting, "" | "auto") {
             self.eviction.extend(["+LEADERS=", setting]);
+        }
+        self
+    }
+
+    /// Likewise, adds automatic shards. Their present number is no setting.
+    #[must_use]
+    pub fn with_auto_shards(mut self, is_auto: bool) -> Keyspace {
+        if is_auto {
+            self.eviction += "+SHARDS=auto";
+            self.shards = SHARD_COUNT_WITHOUT_AUTO;
         }
         self
     }

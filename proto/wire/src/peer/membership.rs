@@ -1,6 +1,7 @@
 //! The frames in which members tell each other their state. None is acknowledged or repeated, because
 //! the next one replaces it.
 
+use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -53,6 +54,12 @@ pub struct Readiness {
     /// A client of the sender subscribes to keyspace notifications.
     #[prost(bool, tag = "5")]
     pub has_event_subscribers: bool,
+    /// The ids of the caches of which the sender evicts keys, or soon would.
+    #[prost(uint32, repeated, tag = "6")]
+    pub nearly_full_caches: Vec<u32>,
+    /// The sender's caches leave no room for another copy.
+    #[prost(bool, tag = "7")]
+    pub lacks_memory: bool,
 }
 
 /// What the sender knows about one keyspace.
@@ -90,6 +97,9 @@ pub struct Progress {
     /// What the rebalancer does or waits for.
     #[prost(string, tag = "6")]
     pub message: String,
+    /// By keyspace id, why a cache does not get the shards that it could use.
+    #[prost(btree_map = "uint32, string", tag = "7")]
+    pub unsplit: BTreeMap<u32, String>,
 }
 
 impl Message {

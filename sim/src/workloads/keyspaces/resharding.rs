@@ -20,7 +20,7 @@ use crate::simulation::{World, world};
 
 const WORKLOAD: NamedWorkload = NamedWorkload::Resharding;
 /// Some are no multiples of each other.
-const SHARD_COUNTS: [u16; 8] = [1, 1, 1, 2, 3, 4, 6, 8];
+const SHARD_COUNTS: [&str; 9] = ["1", "1", "1", "2", "3", "4", "6", "8", "auto"];
 const THINK_MS_MAX: u64 = 400;
 /// One request in this many replaces an unfinished one.
 const REQUESTS_PER_OVERRIDE: u64 = 8;

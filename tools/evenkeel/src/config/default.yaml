@@ -185,7 +185,7 @@ keyspaces:
   #   replication: primary-replica
   #   number: 3
   #   replicas: 2
-  #   shards: 32
+  #   shards: auto
   #   partitioner: slots
   #   leaders: auto
   #   memory_max: 256 MiB

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use clap::Args;
 use evenkeel_node::api::keyspace_limits::{
-    DEFAULT_TTL_MS_MAX, MEMORY_BYTES_MIN, NUMBER_MIN, SHARD_COUNT_MAX, SPLIT_KEY_SIZE_MAX,
-    SPLIT_SIZE_MIN, TTL_JITTER_PERCENT_MAX, VOTER_COUNT_MAX,
+    DEFAULT_TTL_MS_MAX, MEMORY_BYTES_MIN, NUMBER_MIN, SHARD_COUNT_MAX, SHARDS_AUTO,
+    SPLIT_KEY_SIZE_MAX, SPLIT_SIZE_MIN, TTL_JITTER_PERCENT_MAX, VOTER_COUNT_MAX,
 };
 use evenkeel_node::api::{
     Acks, CatalogError, Conflicts, Consistency, KeyspaceInfo, KeyspaceOptions, Leaders, Mode,
@@ -51,9 +51,9 @@ pub(crate) struct Settings {
     /// Number for SELECT, 2 to 255. Defaults to the lowest free one.
     #[arg(long, value_name = "N", value_parser = number)]
     pub number: Option<u8>,
-    /// Number of shards, 1 to 256. Defaults to 8 for paxos and raft, 32 for primary-replica and 16 for
-    /// multi-master, and to 128 with the ring partitioner.
-    #[arg(long, value_name = "N", value_parser = shards)]
+    /// Number of shards, 1 to 256. Defaults to 8 for paxos and raft, 16 for multi-master, 128 with the ring
+    /// partitioner, and otherwise to auto: as few as the cluster can use, and more when needed.
+    #[arg(long, value_name = "N|auto", value_parser = shards)]
     pub shards: Option<u16>,
     /// How keys are spread: slots (by hash), ring (consistent hashing with bounded loads) or range
     /// (in key order; for paxos and raft). Defaults to slots.
@@ -146,10 +146,12 @@ impl Settings {
     /// Returns the settings of an existing keyspace.
     pub(crate) fn of(keyspace: &KeyspaceInfo) -> Settings {
         let has_shards = !keyspace.shards.is_empty();
+        let shard_count =
+            if keyspace.has_auto_shards { SHARDS_AUTO } else { keyspace.shards.len() as u16 };
         Settings {
             replication: Some(keyspace.mode),
             number: Some(keyspace.number),
-            shards: has_shards.then_some(keyspace.shards.len() as u16),
+            shards: has_shards.then_some(shard_count),
             ordered: Some(keyspace.is_ordered),
             conflicts: keyspace.conflicts,
             partitioner: keyspace.partitioner,
@@ -205,7 +207,7 @@ impl Settings {
             text(self.replication),
             text(self.number),
             text(replicas),
-            text(self.shards),
+            self.shards.map(shards_text),
             memory_max.map(memory::text),
             self.alterable.eviction.clone(),
             text(default_ttl),
@@ -241,7 +243,7 @@ impl Settings {
             ("REPLICATION", text(self.replication)),
             ("NUMBER", text(self.number)),
             ("REPLICAS", text(replicas)),
-            ("SHARDS", text(self.shards)),
+            ("SHARDS", self.shards.map(shards_text)),
             ("MEMORY-MAX", text(memory_max.map(|size| size.0))),
             ("EVICTION", self.alterable.eviction.clone()),
             ("DEFAULT-TTL-MS", text(default_ttl.map(|ttl| ttl.0))),
@@ -302,7 +304,14 @@ fn number(text: &str) -> Result<u8, String> {
 }
 
 pub(crate) fn shards(text: &str) -> Result<u16, String> {
+    if text.eq_ignore_ascii_case("auto") {
+        return Ok(SHARDS_AUTO);
+    }
     in_range(text, 1, SHARD_COUNT_MAX)
+}
+
+fn shards_text(count: u16) -> String {
+    if count == SHARDS_AUTO { "auto".to_owned() } else { count.to_string() }
 }
 
 fn replicas(text: &str) -> Result<u8, String> {

@@ -58,7 +58,7 @@ pub(super) fn warn_of_altered(node: &Node, config: &Config) {
 /// Gives the `shared` of a new cluster its declared settings, or drops it so that it is created with them.
 /// With a memory limit, it has no budget unless one is declared.
 pub(super) async fn declare_shared(node: &Rc<Node>, config: &Config) {
-    let mut settings = config.keyspaces.declared.0.get(SHARED_NAME).cloned().unwrap_or_default();
+    let mut settings = config.shared_settings().unwrap_or_default();
     if config.node.memory_max.is_some() {
         settings.alterable.memory_max.get_or_insert(AUTO);
     }
@@ -71,6 +71,17 @@ pub(super) async fn declare_shared(node: &Rc<Node>, config: &Config) {
             return warn!("cannot apply `keyspaces.{SHARED_NAME}`: {error}");
         }
         sleep(RETRY_DELAY_MIN).await;
+    }
+
+    // `create_declared` does not know the settings that follow from the cluster's mode.
+    let is_implied =
+        config.shared_settings().as_ref() != config.keyspaces.declared.0.get(SHARED_NAME);
+    if is_implied && node.is_initial_member() {
+        settings.replication = Some(mode);
+        while ensure_exists(node, &config.keyspaces.declared, SHARED_NAME, &settings).await.is_err()
+        {
+            sleep(RETRY_DELAY_MIN).await;
+        }
     }
 }
 

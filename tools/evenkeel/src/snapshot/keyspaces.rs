@@ -217,17 +217,14 @@ fn settings(keyspace: &Keyspace) -> [(&'static str, String); 16] {
         (name, given.map_or(default, |(_, value)| value).to_owned())
     };
     let if_sharded = |value: String| if keyspace.shards == 0 { String::new() } else { value };
+    let shard_count =
+        keyspace.split_size().map_or(if_sharded(keyspace.shards.to_string()), |_| String::new());
     [
         ("REPLICATION", keyspace.mode().to_owned()),
         ("PARTITIONER", if_sharded(keyspace.partitioner().to_owned())),
         ("NUMBER", keyspace.number.to_string()),
         ("REPLICAS", if_sharded(keyspace.replicas.to_string())),
-        (
-            "SHARDS",
-            keyspace
-                .split_size()
-                .map_or(if_sharded(keyspace.shards.to_string()), |_| String::new()),
-        ),
+        option(("SHARDS", &shard_count)),
         ("SPLIT-SIZE", keyspace.split_size().unwrap_or_default().to_owned()),
         ("MEMORY-MAX", keyspace.memory_bytes_max.to_string()),
         ("EVICTION", keyspace.policy().to_owned()),

@@ -58,10 +58,9 @@ fn without_databases<'a>(config: &Config, keyspaces: &'a [Keyspace]) -> Vec<&'a 
 /// The nodes of a new cluster alter `shared` just after their start.
 fn is_shared_as_declared(plan: &NodePlan, keyspaces: &[Keyspace]) -> bool {
     let Some(found) = keyspaces.iter().find(|keyspace| keyspace.name == SHARED_NAME) else {
-        return true;
+        return plan.config.shared_settings().is_none();
     };
-    let mut declared =
-        plan.config.keyspaces.declared.0.get(SHARED_NAME).cloned().unwrap_or_default();
+    let mut declared = plan.config.shared_settings().unwrap_or_default();
     if plan.config.node.memory_max.is_some() && found.memory_bytes_max == MEMORY_BYTES_DEFAULT {
         declared.alterable.memory_max.get_or_insert(AUTO);
     }

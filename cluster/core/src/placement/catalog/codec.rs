@@ -17,7 +17,7 @@ use super::built_in::AlteredSettings;
 use super::redis_port::RedisState;
 use super::{
     Catalog, CatalogCommand, Change, KeyRange, KeyspaceEntry, KeyspaceId, Leaders, NodeProfile,
-    Partitioner, Primary, Rebalancing, Resharding, Shard, ShardId, WhenFull,
+    Partitioner, Primary, Rebalancing, Resharding, Shard, ShardId, SplitCause, WhenFull,
 };
 use crate::consensus::{Configuration, ReplicaId};
 use crate::placement::MapError;
@@ -140,6 +140,11 @@ struct KeyspaceProto {
     sealed_shards: Vec<u32>,
     #[prost(uint64, tag = "22")]
     layout_epoch: u64,
+    #[prost(bool, tag = "23")]
+    has_auto_shards: bool,
+    /// An index of `SplitCause::ALL`.
+    #[prost(uint32, optional, tag = "24")]
+    split_cause: Option<u32>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -531,6 +536,8 @@ impl KeyspaceProto {
             shard_count_target: keyspace.resharding.target.map(u32::from),
             sealed_shards: keyspace.resharding.sealed.iter().copied().map(u32::from).collect(),
             layout_epoch: keyspace.resharding.layout_epoch,
+            has_auto_shards: keyspace.resharding.is_auto,
+            split_cause: keyspace.resharding.cause.map(|cause| cause as u32),
             shards: keyspace.shards.iter().map(shard).collect(),
         }
     }
@@ -574,6 +581,10 @@ impl KeyspaceProto {
                 target: self.shard_count_target.map(u16::try_from).transpose().ok()?,
                 sealed: shard_set(self.sealed_shards)?,
                 layout_epoch: self.layout_epoch,
+                is_auto: self.has_auto_shards,
+                cause: self
+                    .split_cause
+                    .and_then(|index| SplitCause::ALL.get(index as usize).copied()),
             },
         })
     }

@@ -21,7 +21,7 @@ pub struct KeyspaceOptions {
     pub number: Option<u8>,
     /// The number of copies of each shard.
     pub replicas: Option<u8>,
-    /// The number of shards.
+    /// The number of shards, or `SHARDS_AUTO`.
     pub shards: Option<u16>,
     /// The memory budget on each node, in bytes, or 0 to share the node's memory.
     pub memory_bytes_max: Option<u64>,

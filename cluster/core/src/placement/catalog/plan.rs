@@ -8,9 +8,9 @@ use alloc::vec::Vec;
 
 use super::{
     CatalogError, Change, KeyspaceEntry, KeyspaceId, KeyspaceOptions, MEMORY_AUTO, Mode,
-    NUMBER_MIN, Partitioner, Primary, Resharding, SHARD_COUNT_MAX, SHARED_NAME, SPLIT_SIZE_DEFAULT,
-    SYSTEM_NAME, Shard, ShardId, VERSION_KEYSPACES, VERSION_REBALANCER, VERSION_SETTINGS, WhenFull,
-    check_name, check_unused, invalid,
+    NUMBER_MIN, Partitioner, Primary, Resharding, SHARD_COUNT_MAX, SHARDS_AUTO, SHARED_NAME,
+    SPLIT_SIZE_DEFAULT, SYSTEM_NAME, Shard, ShardId, VERSION_KEYSPACES, VERSION_REBALANCER,
+    VERSION_SETTINGS, WhenFull, check_name, check_unused, invalid,
 };
 use crate::consensus::{Configuration, ReplicaId};
 use crate::placement::plan::{ShardLeader, drained_with, spread_leaders_by_weight};
@@ -23,7 +23,7 @@ pub const MEMORY_BYTES_DEFAULT: u64 = 256 * 1024 * 1024;
 pub const EVICTION_DEFAULT: &str = "s3-fifo";
 /// The default number of shards of a Paxos keyspace. It is low because each shard has heartbeats.
 pub(crate) const PAXOS_SHARD_COUNT_DEFAULT: u16 = 8;
-/// The default number of shards of a primary-replica keyspace.
+/// The number of shards of a primary-replica keyspace that is spread over the nodes.
 pub const PRIMARY_REPLICA_SHARD_COUNT_DEFAULT: u16 = 32;
 /// The default number of copies in a primary-replica keyspace.
 pub const PRIMARY_REPLICA_COPIES_DEFAULT: u8 = 2;
@@ -151,7 +151,11 @@ fn new_entry(
         Partitioner::Ring => RING_SHARD_COUNT_DEFAULT,
         Partitioner::Range => options.split_at.len() as u16 + 1,
     };
-    let shards = 0..options.shards.unwrap_or(shard_count);
+    keyspace.resharding.is_auto = options.shards == Some(SHARDS_AUTO);
+    let shards = match keyspace.resharding.is_auto {
+        true => 0..map.usable_shard_count().0,
+        false => 0..options.shards.unwrap_or(shard_count),
+    };
     keyspace.shards = shards.map(|shard| place(map, &keyspace, shard)).collect();
     if keyspace.partitioner == Partitioner::Range {
         keyspace.split_size = options.split_size.unwrap_or(SPLIT_SIZE_DEFAULT);
@@ -231,8 +235,14 @@ pub fn alter_among(
     new.acks = options.acks.unwrap_or(old.acks);
     new.leaders = options.leaders.unwrap_or(old.leaders);
     new.consistency = options.consistency.unwrap_or(old.consistency);
-    if let Some(count) = options.shards {
-        new.request_shard_count(count);
+    match options.shards {
+        None => (),
+        Some(SHARDS_AUTO) => new.resharding.is_auto = true,
+        Some(count) => {
+            new.request_shard_count(count);
+            new.resharding.is_auto = false;
+            new.resharding.cause = None;
+        }
     }
 
     if new.replicas != old.replicas {
@@ -300,9 +310,10 @@ impl PlacementMap {
         let found = self.catalog.named(SHARED_NAME).filter(|it| it.id == KeyspaceId(1))?;
         let name = (SHARED_NAME, NUMBER_MIN);
         let memory_bytes_max = Some(found.memory_bytes_max).filter(|bytes| *bytes == MEMORY_AUTO);
-        let options = KeyspaceOptions { memory_bytes_max, ..KeyspaceOptions::default() };
+        let shards = found.resharding.is_auto.then_some(SHARDS_AUTO);
+        let options = KeyspaceOptions { shards, memory_bytes_max, ..KeyspaceOptions::default() };
         let initial = new_entry(self, name, Mode::PrimaryReplica, &options).ok()?;
-        let is_same = initial.shards.len() == found.shards.len()
+        let is_same = (shards.is_some() || initial.shards.len() == found.shards.len())
             && *found == KeyspaceEntry { id: found.id, shards: found.shards.clone(), ..initial };
         is_same.then_some(found)
     }
@@ -362,7 +373,13 @@ pub(super) fn check_options(
     if mode != Mode::MultiMaster && (options.conflicts.is_some() || options.consistency.is_some()) {
         return Err(invalid("`conflicts` and `consistency` apply only to a multi-master keyspace"));
     }
-    if let Some(count) = options.shards.filter(|count| !(1..=SHARD_COUNT_MAX).contains(count)) {
+
+    if options.shards == Some(SHARDS_AUTO) && mode != Mode::PrimaryReplica {
+        return Err(invalid(format!(
+            "a {mode} keyspace has 1 to {SHARD_COUNT_MAX} shards, not 0 or auto: only a primary-replica \
+             one splits by itself"
+        )));
+    } else if let Some(count) = options.shards.filter(|count| SHARD_COUNT_MAX < *count) {
         return Err(invalid(format!("a keyspace has 1 to {SHARD_COUNT_MAX} shards, not {count}")));
     }
 

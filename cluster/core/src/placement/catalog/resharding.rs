@@ -12,7 +12,7 @@ use core::cmp::Reverse;
 
 use super::{
     CatalogError, Change, KeyspaceEntry, Leaders, Mode, SHARD_COUNT_MAX, Shard, ShardId,
-    VERSION_RESHARDING, invalid,
+    SplitCause, VERSION_RESHARDING, invalid,
 };
 use crate::consensus::{Configuration, ReplicaId};
 use crate::placement::slots::SlotLayout;
@@ -28,6 +28,10 @@ pub struct Resharding {
     pub sealed: BTreeSet<u16>,
     /// The map epoch of the last step, or 0. Shard numbers from earlier maps mean other slots.
     pub layout_epoch: u64,
+    /// The rebalancer splits the keyspace when more shards are of use; see `auto_shards`.
+    pub is_auto: bool,
+    /// Why it has last done so.
+    pub cause: Option<SplitCause>,
 }
 
 impl KeyspaceEntry {
@@ -116,11 +120,9 @@ impl KeyspaceEntry {
         };
         self.shards = (0..count).map(new_shard).collect();
 
-        self.resharding = Resharding {
-            target: self.resharding.target.filter(|target| *target != count),
-            sealed: BTreeSet::new(),
-            layout_epoch: map_epoch,
-        };
+        self.resharding.target.take_if(|target| *target == count);
+        self.resharding.sealed.clear();
+        self.resharding.layout_epoch = map_epoch;
     }
 
     /// Iterates over the number of shards after each remaining step.

@@ -339,3 +339,50 @@ fn no_cache_moves_for_a_drained_home_or_under_a_subscriber() {
         assert!(at_home.count() <= if is_drained { 0 } else { 2 });
     }
 }
+
+fn model_with_automatic_cache(node_count: u64) -> (Model, KeyspaceId) {
+    let mut model = Model::new(node_count);
+    apply(&mut model.map, Change::RaiseVersion(catalog::VERSION_RESHARDING)).unwrap();
+    let options = KeyspaceOptions { shards: Some(catalog::SHARDS_AUTO), ..Default::default() };
+    let entry = catalog::plan::create(&model.map, "auto", Mode::PrimaryReplica, &options).unwrap();
+    let id = entry.id;
+    apply(&mut model.map, Change::Create(entry)).unwrap();
+    model.run();
+    (model, id)
+}
+
+#[test]
+fn a_cache_starts_with_one_shard_on_three_servers_and_is_spread_on_more() {
+    for (node_count, shard_count) in [(1, 1), (3, 1), (4, 32)] {
+        let (mut model, id) = model_with_automatic_cache(node_count);
+        assert_eq!(model.map.catalog().get(id).unwrap().shards.len(), shard_count);
+        assert_eq!(model.step().split, None);
+
+        model.observed.redirects = true;
+        let target = model.step().split.and_then(|entry| entry.resharding.target);
+        assert_eq!(target, (shard_count == 1).then_some(32));
+    }
+}
+
+#[test]
+fn a_full_cache_splits_only_if_another_node_has_room_and_nobody_subscribes() {
+    let (mut model, id) = model_with_automatic_cache(3);
+    let replicas = model.map.catalog().get(id).unwrap().shards[0].replicas.clone();
+    let other = (1..=3).map(ReplicaId).find(|node| !replicas.contains(*node)).unwrap();
+    model.observed.memory.nearly_full.insert((id, replicas.voters[0]));
+
+    model.observed.memory.without_room.insert(other);
+    assert_eq!(model.step().unsplit, [(id, SplitObstacle::NoRoom)]);
+    model.observed.memory.without_room.clear();
+    model.observed.has_event_subscribers = true;
+    assert_eq!(model.step().unsplit, [(id, SplitObstacle::Subscribers)]);
+    model.observed.has_event_subscribers = false;
+
+    let resharding = model.step().split.unwrap().resharding;
+    assert_eq!((resharding.target, resharding.cause), (Some(3), Some(catalog::SplitCause::Memory)));
+
+    let options = KeyspaceOptions { shards: Some(1), ..Default::default() };
+    let fixed = catalog::plan::alter(&model.map, model.map.catalog().get(id).unwrap(), &options);
+    apply(&mut model.map, Change::Alter(fixed.unwrap())).unwrap();
+    assert_eq!(model.step().unsplit, [(id, SplitObstacle::FixedCount)]);
+}

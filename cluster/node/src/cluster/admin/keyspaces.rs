@@ -7,7 +7,7 @@ use bytes::Bytes;
 use evenkeel_core::placement::catalog::plan::{self, Moves};
 use evenkeel_core::placement::catalog::{
     CatalogCommand, Change, KeyspaceEntry, KeyspaceId, KeyspaceOptions, MEMORY_AUTO, Mode,
-    Partitioner, SHARED_NAME, ShardId, built_in, printable,
+    Partitioner, SHARDS_AUTO, SHARED_NAME, ShardId, built_in, printable,
 };
 use evenkeel_core::placement::{MapError, PlacementMap};
 use evenkeel_engine::store::EvictionPolicy;
@@ -196,6 +196,13 @@ impl Admin {
         self.context.settings().pool_bytes().map(|_| MEMORY_AUTO)
     }
 
+    /// Redirected clients use all nodes anyway, and a ring needs many shards to be even.
+    fn has_auto_shards_by_default(&self, options: &KeyspaceOptions) -> bool {
+        self.placement.map().has_auto_shards()
+            && self.context.config().mode != ClusterMode::Redirect
+            && options.partitioner.unwrap_or_default() == Partitioner::Slots
+    }
+
     fn check_routing(&self, options: &KeyspaceOptions) -> Result<(), RequestError> {
         if options.partitioner == Some(Partitioner::Range)
             && self.context.config().mode == ClusterMode::Redirect
@@ -217,6 +224,9 @@ impl Admin {
         self.check_routing(options)?;
         let mut options = options.clone();
         options.memory_bytes_max = options.memory_bytes_max.or(self.default_budget());
+        if mode == Mode::PrimaryReplica && self.has_auto_shards_by_default(&options) {
+            options.shards.get_or_insert(SHARDS_AUTO);
+        }
         let options = &options;
         // Validate first, so that an invalid request does not raise the version.
         plan::create(&self.placement.map(), name, mode, options).map_err(rejected)?;

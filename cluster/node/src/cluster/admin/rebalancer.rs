@@ -54,6 +54,8 @@ impl Admin {
             Change::SetReplicas(others)
         } else if !step.primaries.is_empty() {
             Change::PreferPrimaries(step.primaries.clone())
+        } else if let Some(entry) = &step.split {
+            Change::Alter(entry.clone())
         } else {
             return Ok(());
         };
