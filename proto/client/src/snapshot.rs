@@ -409,7 +409,8 @@ fn parse_keyspace(reply: &Reply) -> Option<Keyspace> {
             number("ordered") == Some(1),
         )
         .with_eviction(text("when_full").is_some_and(|setting| setting == "evict"))
-        .with_leaders(&text("leaders").unwrap_or_default());
+        .with_leaders(&text("leaders").unwrap_or_default())
+        .with_auto_shards(number("shards_auto") == Some(1));
     (keyspace.replication.len().max(keyspace.eviction.len()) <= 255).then_some(keyspace)
 }
 

@@ -175,7 +175,7 @@ fn evenkeel_and_redis_reply_as_the_model_does() {
     let temp = TempDir::new();
     let cluster = Cluster::start_with(&data.path, 3, ARGUMENTS);
     let references = start_references(&temp);
-    for definition in ["3 REPLICATION paxos", "4 REPLICATION primary-replica SHARDS 32"] {
+    for definition in ["3 REPLICATION paxos", "4 REPLICATION primary-replica"] {
         let command = format!(
             "EVENKEEL KEYSPACE CREATE single-{} NUMBER {definition} SHARDS 1",
             &definition[..1]

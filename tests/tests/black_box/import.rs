@@ -5,7 +5,7 @@ use std::process::Command;
 
 use crate::backup_keyspaces::exits_with;
 use crate::binary::{Process, TempDir, command, evenkeel, run, signal};
-use crate::cluster::{Cluster, wait_until};
+use crate::cluster::{Cluster, SPREAD_CACHE, wait_until};
 use crate::primary_replica::{select, wait_until_settled};
 use crate::programs::{output_of, python_program, redis_server};
 use crate::resp::{check, words};
@@ -42,7 +42,7 @@ fn valkey_is_followed_while_a_node_is_killed_and_takes_the_keys_back() {
         return;
     };
     let dir = TempDir::new();
-    let cluster = Cluster::start(&dir.path, 3);
+    let cluster = Cluster::start_with(&dir.path, 3, &[SPREAD_CACHE]);
     wait_until_settled(&mut select(&cluster, 2, "shared"));
     let mut command = Command::new(python);
     command

@@ -105,7 +105,7 @@ fn a_keyspace_of_each_mode_is_created_used_altered_and_dropped() {
     let pages = json(first, "keyspace show pages");
     assert!(pages["number"] == 3 && pages["eviction"] == "lru" && pages["acks"] == "async");
     assert_eq!(pages["memory_bytes_max"], 1 << 30);
-    assert_eq!(pages["placement"][31]["replicas"].as_array().unwrap().len(), 3);
+    assert_eq!(pages["placement"][0]["replicas"].as_array().unwrap().len(), 3);
     let status = first_success(|| cli(first, "status --output json"));
     assert_eq!(serde_json::from_str::<Value>(&status).unwrap()["keyspaces"][5]["name"], "orders");
 

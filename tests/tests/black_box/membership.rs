@@ -6,7 +6,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use crate::binary::{CommandResult, TempDir, command, run, signal};
-use crate::cluster::{Cluster, free_ports, wait_until};
+use crate::cluster::{Cluster, SPREAD_CACHE, free_ports, wait_until};
 use crate::crash::{Load, check_history};
 use crate::resp::{Reply, Resp};
 
@@ -16,7 +16,7 @@ use crate::resp::{Reply, Resp};
 #[ignore = "ci"]
 fn nodes_join_and_are_replaced_while_clients_write() {
     let temp = TempDir::new();
-    let cluster = Cluster::start(&temp.path.join("cluster"), 3);
+    let cluster = Cluster::start_with(&temp.path.join("cluster"), 3, &[SPREAD_CACHE]);
     let address = format!("127.0.0.1:{}", cluster.port_of(1));
     let ask = |words: &[&str]| {
         let target = ["--address", address.as_str()];

@@ -59,7 +59,7 @@ fn a_script_does_not_lower_the_size_limit_of_its_transaction() {
 #[test]
 #[ignore = "ci"]
 fn commands_that_change_nothing_are_queued() {
-    let node = Standalone::start(&["cluster.shards=4"]);
+    let node = Standalone::start(&["cluster.shards=4", "keyspaces.shared.shards=4"]);
     let client = &mut node.connect();
     for (number, name) in ["default", "cache", "shared"].into_iter().enumerate() {
         check(client, &format!("SELECT {name}"), "OK");

@@ -94,7 +94,7 @@ fn invalid_requests_name_their_cause() {
     check("a", Mode::Paxos, |it| it.replicas = Some(1), "needs 3 to 3 replicas");
     check("a", Mode::Paxos, |it| it.acks = Some(Acks::Async), "only to a primary-replica");
     check("a", Mode::PrimaryReplica, |it| it.replicas = Some(0), "needs 1 to 3 replicas");
-    check("a", Mode::PrimaryReplica, |it| it.shards = Some(0), "1 to 256 shards");
+    check("a", Mode::Raft, |it| it.shards = Some(0), "1 to 256 shards");
     check("a", Mode::PrimaryReplica, |it| it.memory_bytes_max = Some(9), "64 KiB");
 }
 
