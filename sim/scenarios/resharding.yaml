@@ -11,17 +11,25 @@ knobs:
   request_timeout: 1800ms
   link: { latency_us: 3000 }
 faults:
+  # Replies to node-1 are lost, so its writes are in doubt while the layout changes.
   - at: 1500ms
-    times: 10
-    every: 400ms
-    on: primary-replica/reply-held
-    fault: { slow-link: { from: node-1, to: node-2, latency: 800ms, lasts: 30ms } }
-  - at: 1600ms
-    times: 10
-    every: 400ms
+    times: 16
+    every: 500ms
+    fault: { slow-link: { from: node-2, to: node-1, latency: 100ms, lasts: 40ms } }
+  - at: 1540ms
+    times: 16
+    every: 500ms
     fault: { reset: { left: node-1, right: node-2 } }
-  - at: 6s
-    times: 3
-    every: 2s
+  - at: 1750ms
+    times: 16
+    every: 500ms
+    fault: { slow-link: { from: node-3, to: node-1, latency: 100ms, lasts: 40ms } }
+  - at: 1790ms
+    times: 16
+    every: 500ms
+    fault: { reset: { left: node-1, right: node-3 } }
+  - at: 9500ms
+    times: 2
+    every: 1s
     on: resharding/seal-proposed
     fault: { kill: { node: node-1, mode: process, down: 100ms..400ms } }

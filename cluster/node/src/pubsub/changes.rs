@@ -26,6 +26,7 @@ const FRAME_CHANGE_COUNT_MAX: usize = 1024;
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Generation {
     id: KeyspaceId,
+    layout_epoch: u64,
     epoch_sum: u64,
     /// The number of shards that have had a primary.
     served_count: usize,
@@ -178,6 +179,9 @@ impl ChangeFeed {
 
             self.broker.invalidate(keyspace);
             let entry = map.catalog().get(former.id);
+            if entry.is_none_or(|entry| entry.resharding.layout_epoch != former.layout_epoch) {
+                self.broker.repeats.borrow_mut().forget(former.id);
+            }
             if entry.is_some_and(|entry| former.is_any_replaced(former_epoch, entry)) {
                 self.broker.lose_events(Loss::ALL, &[keyspace]);
             }
@@ -189,6 +193,7 @@ impl Generation {
     fn of(entry: &KeyspaceEntry) -> Generation {
         Generation {
             id: entry.id,
+            layout_epoch: entry.resharding.layout_epoch,
             epoch_sum: primaries(entry).map(|primary| primary.epoch).sum(),
             served_count: primaries(entry).count(),
         }

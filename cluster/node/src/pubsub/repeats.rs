@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use evenkeel_core::consensus::ReplicaId;
+use evenkeel_core::placement::catalog::KeyspaceId;
 use evenkeel_wire::peer::pubsub::Position;
 
 /// A position is forgotten after this long, because a repaired log or a corrected clock goes back.
@@ -41,6 +42,11 @@ impl Repeats {
         let after = own.filter(|start| !overlaps(*start)).unwrap_or(after);
         self.0.insert((shard, from), Accepted { after, upto, at_us: now_us });
         true
+    }
+
+    /// Forgets the shards of a keyspace, whose numbers no longer apply.
+    pub(super) fn forget(&mut self, id: KeyspaceId) {
+        self.0.retain(|(shard, _), _| shard >> 16 != u32::from(id.0));
     }
 
     pub(super) fn expire(&mut self, now_us: u64) {
