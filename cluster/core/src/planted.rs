@@ -321,6 +321,8 @@ planted_bugs! {
     CommitAfterAbort => "node/commit-after-abort",
     /// A handover does not wait for prepared transactions.
     PreparedShardHandedOver => "node/prepared-shard-handed-over",
+    /// A stopping primary copies a shard to a node that may not know of the stop.
+    UnawareSubstituteRefilled => "core/unaware-substitute-refilled",
     /// The number of shards changes as soon as one primary has sealed its shards.
     FirstSealReshards => "core/first-seal-reshards",
 

@@ -87,6 +87,8 @@ pub(super) struct Status {
     pub(super) has_saved_copies: bool,
     /// It has a lease, grants this node one, and is not stopping.
     pub(super) is_available: bool,
+    /// This node is stopping, and the member has confirmed a heartbeat that says so.
+    pub(super) knows_of_stop: bool,
 }
 
 #[derive(Debug)]
@@ -100,6 +102,7 @@ pub(super) struct Leases {
     is_planned_start: bool,
     has_restored_copies: bool,
     will_save: bool,
+    stopped_at: Option<Micros>,
     contacts: Contacts,
     /// The other members, and former members that may still have a lease from this node.
     peers: BTreeMap<ReplicaId, Peer>,
@@ -137,6 +140,7 @@ impl Leases {
             is_planned_start: false,
             has_restored_copies: false,
             will_save: false,
+            stopped_at: None,
             contacts: Contacts::default(),
             flushed_everywhere: 0,
             peers: BTreeMap::new(),
@@ -205,6 +209,7 @@ impl Leases {
 
     pub(super) fn stop(&mut self, will_save: bool, now: Micros, effects: &mut Vec<Effect>) {
         (self.own.is_stopping, self.will_save) = (true, will_save);
+        self.stopped_at.get_or_insert(now);
         self.announce(now, effects);
     }
 
@@ -392,6 +397,11 @@ impl Leases {
         self.intermediary_for(node, now)
     }
 
+    fn knows_of_stop(&self, latest: &Heartbeat) -> bool {
+        let grant = latest.grant.filter(|grant| grant.run_id == self.me.run_id);
+        grant.zip(self.stopped_at).is_some_and(|(grant, stopped_at)| stopped_at < grant.sent_at)
+    }
+
     pub(super) fn status(&self, node: ReplicaId, now: Micros) -> Status {
         let Some(latest) = self.latest(node).filter(|_| self.contacts.is_member(node)) else {
             return Status { has_failed: true, ..Status::default() };
@@ -414,6 +424,7 @@ impl Leases {
                 && !self.is_silent_for(node, Micros(patience), now),
             has_saved_copies,
             is_stopping: latest.is_stopping,
+            knows_of_stop: self.knows_of_stop(latest),
             lacks_copies: self.lacks_copies(node),
             is_available: is_reachable && latest.has_lease && !latest.is_stopping,
         }

@@ -50,6 +50,8 @@ pub(super) struct Follower {
     pub(super) is_listed: bool,
     /// A proposal for the current map lists it. Only a newer map shows what became of that.
     pub(super) is_proposed: bool,
+    /// It knew at its refill that this primary is stopping, so it keeps the copy even if it is not in `replicas`.
+    pub(super) is_substitute: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -165,8 +167,9 @@ impl PrimaryShard {
         }
     }
 
+    /// Substitutes always stay.
     pub(super) fn retain_followers(&mut self, is_kept: impl Fn(ReplicaId) -> bool) {
-        self.followers.retain(|follower| is_kept(follower.node));
+        self.followers.retain(|follower| follower.is_substitute || is_kept(follower.node));
     }
 
     /// Adopts the in-sync set of a newer map, which decides all proposals.
@@ -224,7 +227,14 @@ impl PrimaryShard {
 
 impl Follower {
     fn new(node: ReplicaId, progress: Progress) -> Follower {
-        Follower { node, progress, first_round: 0, is_listed: false, is_proposed: false }
+        Follower {
+            node,
+            progress,
+            first_round: 0,
+            is_listed: false,
+            is_proposed: false,
+            is_substitute: false,
+        }
     }
 
     /// Starts to send writes to an inherited copy.

@@ -12,6 +12,7 @@ use super::succession::Members;
 use super::{Effect, Process, Replicator};
 use crate::consensus::{Configuration, Micros, ReplicaId};
 use crate::placement::catalog::{CatalogCommand, Change, Primary, ShardId};
+use crate::planted::PlantedBug;
 use crate::probes::Probe;
 
 #[derive(Debug, Default)]
@@ -128,6 +129,7 @@ impl Replicator {
 
     /// Starts the refills that are possible. Returns the nodes that have an unfinished one.
     fn advance_followers(&mut self, effects: &mut Vec<Effect>) -> BTreeSet<ReplicaId> {
+        let is_stopping = self.leases.is_stopping(self.me.node);
         let mut refilling = BTreeSet::new();
         for (id, shard) in &mut self.primaries {
             let serving = shard.serving();
@@ -138,7 +140,12 @@ impl Replicator {
                 let is_ready = status.is_available && self.map.epoch() <= status.map_epoch;
                 // A refill clears the copy, so a failover must not be able to choose the node.
                 let is_protected = follower.is_awaited();
-                if follower.progress == Progress::Idle && is_ready && !is_protected {
+                // Outside `replicas`, it would discard the copy with its next map unless it knows of the stop.
+                let keeps_copy = !is_stopping
+                    || status.knows_of_stop
+                    || PlantedBug::UnawareSubstituteRefilled.is_planted();
+                if follower.progress == Progress::Idle && is_ready && !is_protected && keeps_copy {
+                    follower.is_substitute = is_stopping;
                     self.streams.open(Process { node, run_id: status.run_id });
                     Probe::RefillBegun.reach();
                     follower.start_refill(self.streams.round());

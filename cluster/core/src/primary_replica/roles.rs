@@ -134,11 +134,8 @@ impl Replicator {
                 self.inherited.insert(id);
                 PrimaryShard::new(primary)
             });
-            if !is_stopping {
-                state.retain_followers(|it| {
-                    shard.replicas.contains(it) || primary.in_sync.contains(it)
-                });
-            }
+            state
+                .retain_followers(|it| shard.replicas.contains(it) || primary.in_sync.contains(it));
 
             let others = shard.replicas.voters.iter().chain(&primary.in_sync.voters);
             others.filter(|node| **node != me).for_each(|node| state.add_follower(*node));
