@@ -55,7 +55,7 @@ pub(super) fn warn_of_altered(node: &Node, config: &Config) {
     }
 }
 
-/// Gives the `shared` of a new cluster its declared settings, or drops it so that it is created with them.
+/// Gives the `shared` of a new cluster its declared settings, or replaces it with one that has them.
 /// With a memory limit, it has no budget unless one is declared.
 pub(super) async fn declare_shared(node: &Rc<Node>, config: &Config) {
     let mut settings = config.shared_settings().unwrap_or_default();
@@ -73,15 +73,16 @@ pub(super) async fn declare_shared(node: &Rc<Node>, config: &Config) {
         sleep(RETRY_DELAY_MIN).await;
     }
 
-    // `create_declared` does not know the settings that follow from the cluster's mode.
-    let is_implied =
-        config.shared_settings().as_ref() != config.keyspaces.declared.0.get(SHARED_NAME);
-    if is_implied && node.is_initial_member() {
-        settings.replication = Some(mode);
-        while ensure_exists(node, &config.keyspaces.declared, SHARED_NAME, &settings).await.is_err()
-        {
-            sleep(RETRY_DELAY_MIN).await;
-        }
+    if config.shared_settings().is_none() || !node.is_initial_member() {
+        return;
+    }
+
+    // The first clients must find it. `create_declared` tries again later, but knows only the declared settings.
+    let declared = &config.keyspaces.declared;
+    let is_implied = config.shared_settings().as_ref() != declared.0.get(SHARED_NAME);
+    settings.replication = Some(mode);
+    while ensure_exists(node, declared, SHARED_NAME, &settings).await.is_err() && is_implied {
+        sleep(RETRY_DELAY_MIN).await;
     }
 }
 
